@@ -172,7 +172,7 @@ use tenure_sink_postgres::sql::{
     BEGIN as _, FENCED as _, Fence as _, MIGRATE as _, OFFSET as _, VERSION as _,
     current_epoch as _, guard as _, next_step as _,
 };
-use tenure_sink_postgres::sql::{DEALLOCATE as _, END_SESSION as _, identifier as _, schema as _};
+use tenure_sink_postgres::sql::{END_SESSION as _, identifier as _, schema as _};
 use tenure_sink_postgres::tables::RETRIED as _;
 use tenure_sink_postgres::tables::{DEAD_LETTERS as _, DEFERRED as _, OUTBOX as _};
 use tenure_sink_postgres::{

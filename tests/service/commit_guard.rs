@@ -23,7 +23,6 @@ use crate::contract::queued::with_trusted_superuser;
 use crate::embedded::RUNTIME;
 
 const FENCE_0_1_5: &str = include_str!("../compat/releases/0ab0012/fences/postgres.txt");
-const FENCE_0_1_6: &str = include_str!("../compat/releases/82da9ea/fences/postgres.txt");
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -210,30 +209,23 @@ fn guard_holds_behind_a_pooler() {
 }
 
 #[test]
-fn guard_holds_with_the_functions_of_0_1_5_and_after_an_upgrade_during_a_call() {
+fn guard_holds_after_an_upgrade_during_a_call() {
     let Some(fixture) = Fixture::direct(FENCE_0_1_5) else { return };
     let migrate = sql::Fence::new("tenure_fence").migrate();
-    fixture.check(WITH_ANY_GUARD);
-    fixture.check_stale_epoch();
 
     let call = Database::connect(&fixture.db.url);
     call.sql("BEGIN; UPDATE tenure_fence SET sequence = sequence");
     fixture.db.sql(&migrate);
     call.sql("COMMIT");
     fixture.check(WITH_ANY_GUARD);
+    fixture.check_stale_epoch();
 
     fixture.db.sql(&migrate);
     fixture.check(WITH_THE_TRIGGER);
 
-    // Neither a member of 0.1.5 nor a tool that copies rows fires the trigger.
+    // Neither a call without the guard nor a tool that copies rows fires the trigger.
     fixture.db.sql("SELECT tenure_fence_next('case', 1, 1, 5, 1000, 1000, true, true, 0)");
     fixture.db.sql("UPDATE tenure_fence SET resource = resource, sequence = sequence + 1");
-}
-
-#[test]
-fn guard_holds_with_the_procedures_of_0_1_6() {
-    let Some(fixture) = Fixture::direct(FENCE_0_1_6) else { return };
-    fixture.check_all();
 }
 
 #[test]

@@ -1,10 +1,9 @@
-//! Runs, and version 4 of the fence's functions. `contract/runs.rs` has the faults for each driver.
+//! Runs, and the fence's functions. `contract/runs.rs` has the faults for each driver.
 
 use tenure::postgres::Tx;
 use tenure::prelude::*;
 use tenure_harness::pipeline::{Database, Pipeline};
-use tenure_harness::servers::unique_name;
-use tenure_sink_postgres::{sql, tables};
+use tenure_sink_postgres::sql;
 
 use crate::embedded::{Embed, bill, bills_database, bills_pipeline, start};
 
@@ -88,28 +87,6 @@ fn leader_epoch_is_stored_when_it_changes_and_a_registration_completes_the_pair(
     // An owner that stores no leader epoch must not inherit one.
     db.sql("SELECT tenure_fence_write('a', 2, 99)");
     assert_eq!(db.sql(take), "13|6");
-}
-
-#[test]
-fn role_that_can_neither_install_nor_call_the_new_functions_uses_the_released_ones() {
-    let Some(pipeline) = bills_pipeline(1) else { return };
-    let role = unique_name("role");
-    pipeline.db.sql(&format!(
-        "{FENCE_0_1_4}; RESET ALL; {}; CREATE ROLE \"{role}\" LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO \"{role}\"; \
-         ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC",
-        tables::DEAD_LETTERS
-    ));
-    let url = pipeline.db.url.replace("tenure@", &format!("{role}@"));
-
-    for (version, counts) in [(3, "20|20|20"), (sql::VERSION, "40|20|40")] {
-        produce_backlog(&pipeline);
-        let running = start(pipeline.service(&[("DATABASE_URL", &url)]).on(&*pipeline.name, bill));
-        pipeline.db.reaches(BILL_COUNTS, counts);
-        running.stop();
-
-        assert_eq!(pipeline.db.sql(VERSION), version.to_string());
-        pipeline.db.sql(sql::MIGRATE);
-    }
 }
 
 #[test]

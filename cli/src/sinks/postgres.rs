@@ -147,25 +147,17 @@ async fn functions(report: &mut Report, client: &Client, table: &str) {
         Ok(row) => {
             let has_trigger = row.as_ref().is_some_and(|row| row.try_get(1).unwrap_or(false));
             let version: i32 = row.and_then(|row| row.try_get(0).ok()).unwrap_or(0);
-            let is_new = u32::try_from(version).is_ok_and(|version| version >= sql::VERSION);
-            if is_new && has_trigger {
+            if let Err(error) = client.batch_execute(&sql::Fence::new(table).check()).await {
+                let refusal = words(&error);
+                let (found, advice) = refusal.split_once("; ").unwrap_or((&refusal, &next));
+                report.fail(CHECK, found, advice);
+            } else if has_trigger {
                 report.ok(CHECK, format!("version {version}"));
-            } else if version == 5 && has_trigger {
-                let found = "version 5: before PostgreSQL 17, each message adds an entry to pg_stat_statements";
-                report.warn(CHECK, found, next);
-            } else if version >= 4 {
+            } else {
                 let found = format!(
                     "version {version}, without an enabled trigger tenure_commit_guard: a slow handler delays CREATE INDEX CONCURRENTLY"
                 );
                 report.warn(CHECK, found, format!("while no handler runs, {next}"));
-            } else if version == 3 {
-                let found = "version 3: each write is slower than the last while another session holds a snapshot";
-                report.warn(CHECK, found, next);
-            } else {
-                let found = format!(
-                    "version {version}: a blocked owner delays the next, and a registration may not wait for standbys"
-                );
-                report.warn(CHECK, found, next);
             }
         }
         Err(error) => report.fail(CHECK, words(&error), next),

@@ -96,11 +96,10 @@ impl Report {
         }
 
         let next = format!(
-            "a truncated Kafka log can go undetected: run the output of `tenure sink sql {} --table {table}`, \
-             and grant the privileges of the fence table",
+            "run the output of `tenure sink sql {} --table {table}`, and grant the privileges of the fence table",
             self.sink
         );
-        self.warn(
+        self.fail(
             "leader epochs",
             format!("{table}_leader_epoch is missing or not writable"),
             next,

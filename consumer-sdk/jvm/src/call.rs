@@ -66,8 +66,8 @@ fn add_as(id: i64, mut call: Call, released: &Released, out: &mut Writer) {
         Command::Execute(sql) => (Kind::Execute, sql.as_str(), 0),
         Command::Commit(sql, _) => (Kind::Commit, sql.as_str(), 0),
         Command::Chain(link) => {
-            prepared = link.with_placeholders("?, ?, ?, ?").map(|sql| (sql, &link.position));
-            (Kind::Chain, prepared.as_ref().map_or(&link.text, |(sql, _)| sql).as_str(), 0)
+            let (sql, _) = prepared.insert((link.with_placeholders("?, ?, ?, ?"), &link.position));
+            (Kind::Chain, sql.as_str(), 0)
         }
         Command::RollBack(_) => (Kind::RollBack, "", 0),
         Command::RenewPool => (Kind::RenewPool, "", 0),

@@ -21,9 +21,10 @@ use tenure_sdk::model::{ErrorCode, TopicName};
 use tenure_sdk::session::{CallError, CoordinatorClient};
 use tenure_sdk::sink::{ErrorClass, SinkError};
 use tenure_sdk::source::{RecordSource, SourceError};
+use tenure_sink_postgres::sql::Fence;
 use tenure_sink_postgres::tables;
 
-use self::missing::Missing;
+use self::missing::{FENCE_DEFAULT, Missing};
 use self::retry::{Kind, Problem, retry};
 use crate::dialect::Dialect;
 use crate::home::{Home, Transaction, placeholder};
@@ -210,7 +211,7 @@ async fn install(
 
     let Err(SinkError::Misconfigured(cause)) = installed else {
         installed?;
-        missing.recreate(database).await;
+        missing.report(database).await;
         return Ok(());
     };
     if let Some(problem) = missing.dropped_fence(database, &settings.group).await {
@@ -220,19 +221,35 @@ async fn install(
     let Some(script) = setup_script(database, letters, outbox).await else {
         return Err(Problem::new(Kind::Refused, cause));
     };
-    Err(needs_administrator(&cause, &script))
+    Err(needs_administrator(&cause, &script, &setup_command(database, outbox)))
 }
 
-fn needs_administrator(cause: &str, script: &str) -> Problem {
+fn needs_administrator(cause: &str, script: &str, command: &str) -> Problem {
     // The sink's own advice covers only the fence.
     let cause = cause.split("; ").next().unwrap_or_default();
     Problem::new(
         Kind::Refused,
         format!(
             "{cause}\nHave an administrator run this SQL:\n\n{script}\
+         -- For an upgrade, the output of `{command}` suffices if the role has these privileges.\n\
          -- The service cannot start until an administrator has run the SQL above."
         ),
     )
+}
+
+/// The command that prints the service's tables and functions.
+fn setup_command<H: Home>(database: &H, outbox: &Outbox) -> String {
+    let dialect = if H::DIALECT == Some(Dialect::Mysql) { "mysql" } else { "postgres" };
+    let mut command = format!("tenure sink sql {dialect}");
+
+    let table = database.fence_table();
+    if table != FENCE_DEFAULT {
+        command += &format!(" --table {table}");
+    }
+    if outbox.topics().next().is_some() {
+        command += " --outbox";
+    }
+    command
 }
 
 async fn install_letters(database: &impl Home, letters: &LetterTable) -> Result<(), SinkError> {
@@ -273,7 +290,7 @@ async fn setup_script<H: Home>(
     );
 
     if H::DIALECT == Some(Dialect::Postgres) {
-        script += &format!("\n{}", tables::DEFERRED);
+        script += &format!("{};\n\n{}", Fence::new(&fence).grant_routines(&role), tables::DEFERRED);
     }
     if outbox.topics().next().is_some() {
         script += &format!("\n{}", outbox::setup_script(&role));

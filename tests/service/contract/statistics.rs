@@ -1,17 +1,11 @@
 //! Tenure's entries in `pg_stat_statements`, whose table serves the whole server.
 
-use std::process::Command;
-
 use tenure_harness::pipeline::driver::{Driver, Language, SHARING};
 use tenure_harness::pipeline::{Database, Dialect, Pipeline, Script};
-use tenure_harness::process::tenure_bin;
 use tenure_harness::servers::{Postgres, require};
-use tenure_sink_postgres::sql;
 
 const RUST: Driver =
     Driver { name: "tokio_postgres", language: Language::Rust, dialect: Dialect::Postgres };
-
-const TABLES_0_1_6: &str = include_str!("../../compat/releases/82da9ea/deferred/postgres.sql");
 
 const MESSAGE_COUNT: usize = 60;
 
@@ -31,33 +25,6 @@ fn timeouts_of_shared_transactions_add_few_entries() {
     let _worker = RUST.start(&pipeline, &[EXPIRING[0], EXPIRING[1], SHARING]);
 
     assert_few_new_entries(&pipeline);
-}
-
-#[test]
-fn service_warns_of_version_5_and_adds_few_entries_after_the_upgrade() {
-    let Some((_server, pipeline)) = tracked_pipeline(RUST) else { return };
-    pipeline.db.sql(&format!(
-        "{TABLES_0_1_6}; RESET ALL; CREATE ROLE clerk LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO clerk; \
-         GRANT ALL ON ALL SEQUENCES IN SCHEMA public TO clerk"
-    ));
-    let url = pipeline.db.url.replace("tenure@", "clerk@");
-
-    let worker = RUST.start(&pipeline, &[("DATABASE_URL", &url)]);
-    handle_singly(&pipeline, 2);
-    if pipeline.db.sql("SELECT current_setting('server_version_num')::int < 170000") == "t" {
-        worker.prints("pg_stat_statements");
-    }
-    let check = Command::new(tenure_bin()).args(["sink", "check", &url]).output().unwrap();
-    assert!(String::from_utf8_lossy(&check.stdout).contains("pg_stat_statements"), "{check:?}");
-
-    // Like a member of 0.1.6, this one continues to call the procedure.
-    pipeline.db.sql(sql::MIGRATE);
-    handle_singly(&pipeline, 2);
-    worker.stop();
-
-    let worker = RUST.start(&pipeline, &[("DATABASE_URL", &url)]);
-    assert_few_new_entries(&pipeline);
-    assert!(!worker.process.lines().iter().any(|line| line.contains("pg_stat_statements")));
 }
 
 fn tracked_pipeline(driver: Driver) -> Option<(Postgres, Pipeline)> {

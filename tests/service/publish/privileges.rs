@@ -1,14 +1,20 @@
 //! Who can write Tenure's tables, and from which `search_path`.
 
+use std::future::pending;
+use std::time::Duration;
+
 use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
 use tenure_harness::pipeline::{Database, Output, Pipeline};
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::{require, unique_name};
 use tenure_sink_postgres::{sql, tables};
+use tokio::time::timeout;
 
 use super::chain::ORDERS;
 use super::{OUTBOX_0_1_3, failure, forwarding};
-use crate::embedded::{bills_database, bills_pipeline, start};
+use crate::embedded::{RUNTIME, bills_database, bills_pipeline, start};
+
+const FENCE_0_1_4: &str = include_str!("../../compat/releases/0b50924/fences/postgres.txt");
 
 const WARNING: &str = "other roles can write Tenure's tables";
 
@@ -115,37 +121,85 @@ fn service_upgrades_the_functions_of_0_1_3_and_keeps_the_version_of_the_fence() 
     let output = Output::new(pipeline.kafka, 1, &[]);
     install_0_1_3(&pipeline);
 
-    // The second time, a process of 0.1.3 has replaced the functions again.
-    for values in ["1", "1 1"] {
-        pipeline.db.sql(OUTBOX_0_1_3);
-        pipeline.produce(0, &["1"]);
-        let running = start(forwarding(&pipeline, &output, &[]));
-        output.has(&pipeline, values);
-        running.stop();
-    }
+    pipeline.produce(0, &["1"]);
+    let running = start(forwarding(&pipeline, &output, &[]));
+    output.has(&pipeline, "1");
+    running.stop();
 
     assert_eq!(pipeline.db.sql("SELECT tenure_fence_version()"), sql::VERSION.to_string());
     call_all_functions(&pipeline.db, "public", "tenure_fence");
 }
 
-#[test]
-fn role_that_may_not_upgrade_relays_and_retries_with_the_tables_of_0_1_3() {
-    let Some(pipeline) = bills_pipeline(1) else { return };
-    let (output, role) = (Output::new(pipeline.kafka, 1, &[]), unique_name("publisher"));
-    install_0_1_3(&pipeline);
+/// Runs a service that must refuse to start, and returns its error.
+fn refusal(pipeline: &Pipeline, output: &Output, url: &str) -> String {
+    let service =
+        forwarding(pipeline, output, &[("DATABASE_URL", url), ("TENURE_STARTUP_TIMEOUT", "1s")]);
+    let run = async { timeout(Duration::from_secs(60), service.run_until(pending())).await };
+    format!("{:#}", RUNTIME.block_on(run).expect("the service has started").unwrap_err())
+}
+
+/// Runs the output of the command that `refusal` names.
+fn run_named_command(pipeline: &Pipeline, refusal: &str) {
+    let command = refusal.rsplit('`').nth(1).unwrap();
+    assert_eq!(command, "tenure sink sql postgres --outbox");
+
+    let mut program = std::process::Command::new(tenure_harness::process::tenure_bin());
+    let printed = program.args(command.split(' ').skip(1)).output().unwrap().stdout;
+    pipeline.db.sql(&String::from_utf8(printed).unwrap());
+}
+
+/// Creates a role that may use the existing tables and owns none, and returns its URL.
+fn url_of_new_role(pipeline: &Pipeline) -> String {
+    let role = unique_name("publisher");
     pipeline.db.sql(&format!(
         "CREATE ROLE {role} LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC; \
          GRANT SELECT, INSERT, UPDATE ON ALL TABLES IN SCHEMA public TO {role}; \
-         GRANT DELETE ON tenure_outbox, tenure_dead_letter TO {role}; \
-         INSERT INTO tenure_outbox (group_name, topic, record_key, record_value, header_names, header_values, error) \
+         GRANT DELETE ON tenure_outbox, tenure_dead_letter TO {role}"
+    ));
+    pipeline.db.url.replace("tenure@", &format!("{role}@"))
+}
+
+#[test]
+fn role_that_may_not_upgrade_the_outbox_starts_after_the_named_command() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[]);
+    install_0_1_3(&pipeline);
+    let url = url_of_new_role(&pipeline);
+    pipeline.db.sql(&format!(
+        "INSERT INTO tenure_outbox (group_name, topic, record_key, record_value, header_names, header_values, error) \
          VALUES ('{}', '{}', 'key', '0', '{{}}', '{{}}', 'too large')",
         pipeline.name, output.topic
     ));
-
     pipeline.produce(0, &["1"]);
-    let url = pipeline.db.url.replace("tenure@", &format!("{role}@"));
-    let _running = start(forwarding(&pipeline, &output, &[("DATABASE_URL", &url)]));
 
+    let refused = refusal(&pipeline, &output, &url);
+    assert!(refused.contains("the outbox is outdated"), "{refused}");
+    run_named_command(&pipeline, &refused);
+
+    let _running = start(forwarding(&pipeline, &output, &[("DATABASE_URL", &url)]));
     output.has(&pipeline, "0 1");
-    assert_eq!(pipeline.db.sql("SELECT to_regproc('tenure_publish_json_text')"), "NULL");
+}
+
+#[test]
+fn role_that_may_neither_upgrade_the_fence_nor_call_new_functions_is_told_both() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[]);
+    pipeline.db.sql(&format!(
+        "{FENCE_0_1_4}; RESET ALL; {}{}; ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC",
+        tables::DEAD_LETTERS,
+        tables::OUTBOX
+    ));
+    let url = url_of_new_role(&pipeline);
+    pipeline.produce(0, &["1"]);
+
+    let refused = refusal(&pipeline, &output, &url);
+    assert!(refused.contains("tenure_fence is older than version 6"), "{refused}");
+    run_named_command(&pipeline, &refused);
+
+    let refused = refusal(&pipeline, &output, &url);
+    assert!(refused.contains("missing or not executable"), "{refused}");
+    pipeline.db.sql(refused.split_once("Have an administrator run this SQL:").unwrap().1);
+
+    let _running = start(forwarding(&pipeline, &output, &[("DATABASE_URL", &url)]));
+    output.has(&pipeline, "1");
 }

@@ -30,6 +30,12 @@ fn each_fault_of_a_postgres_is_found_at_the_check_that_is_named_after_it() {
         ("ALTER TABLE tenure_fence DROP COLUMN sequence", "fence table", "fail"),
         ("ALTER TABLE tenure_fence SET UNLOGGED", "fence table", "fail"),
         ("ALTER TABLE tenure_fence DROP CONSTRAINT tenure_fence_pkey", "fence table", "fail"),
+        ("DROP TABLE tenure_fence_leader_epoch", "leader epochs", "fail"),
+        (
+            "CREATE OR REPLACE FUNCTION tenure_fence_version() RETURNS int LANGUAGE sql AS 'SELECT 5'",
+            "functions",
+            "fail",
+        ),
         ("ALTER TABLE tenure_fence ENABLE ROW LEVEL SECURITY", "row security", "fail"),
         (
             "CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';

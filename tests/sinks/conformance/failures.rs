@@ -8,12 +8,16 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::conformance::{
     FailingSubject, Outage, Pauses, Row, Rows, Subject, run_failures,
 };
-use tenure_sdk::sink::{BoxError, ErrorClass, FencedSink, SinkError, StoredLeaderEpoch};
-use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresWriter};
+use tenure_sdk::sink::{BoxError, ErrorClass, FencedSink, SinkError};
+use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresWriter, sql};
+use tenure_sink_postgres_sqlx::SqlxSink;
 use tokio_postgres::NoTls;
 
 use crate::conformance::kit::{Right, read_back};
 use crate::conformance::postgres::{Database, at, grant, owner, write};
+
+const FENCE_0_1_0: &str = include_str!("../../compat/releases/28246fe/fences/postgres.txt");
+const FENCE_0_1_6: &str = include_str!("../../compat/releases/82da9ea/fences/postgres.txt");
 
 pub(crate) const VALID: &str = "INSERT INTO bill VALUES (0, 0, 1)";
 pub(crate) const INVALID: &str = "INSERT INTO bill VALUES (0, 0, -1)";
@@ -281,26 +285,57 @@ async fn blocked_write_of_a_dead_owner_does_not_delay_the_next() {
 }
 
 #[tokio::test]
-async fn role_that_may_not_upgrade_keeps_working_and_gets_the_new_table_with_the_upgrade() {
+async fn role_that_may_not_upgrade_is_refused_until_the_administrator_has() {
     let Some(database) = Database::new() else { return };
-    let administrator = database.sink(PostgresSettings::default()).await;
     let role = unique_name("service");
     database.sql(&format!(
-        "DROP TABLE tenure_fence_leader_epoch;
-         CREATE OR REPLACE FUNCTION tenure_fence_version() RETURNS int LANGUAGE sql AS 'SELECT 1';
-         CREATE ROLE {role} LOGIN; GRANT SELECT, INSERT, UPDATE ON tenure_fence, bill TO {role}"
+        "{FENCE_0_1_6}; RESET ALL; CREATE ROLE {role} LOGIN; \
+         GRANT SELECT, INSERT, UPDATE ON ALL TABLES IN SCHEMA public TO {role}"
     ));
     let url =
         format!("{}?user={role}", database.server.url_of(&database.name, database.server.port()));
     let sink = PostgresSink::connect_url(&url, PostgresSettings::default()).await.unwrap();
+    let over_sqlx = SqlxSink::connect_url(&url, PostgresSettings::default()).await.unwrap();
     let ann = grant("ann", 1);
+    let attempts = async || {
+        [
+            sink.migrate().await,
+            sink.check_access(&ann).await,
+            over_sqlx.migrate().await,
+            over_sqlx.check_access(&ann).await,
+        ]
+    };
 
-    sink.migrate().await.unwrap();
-    assert_eq!(sink.stored_leader_epoch(&ann).await.unwrap(), StoredLeaderEpoch::Unsupported);
+    for result in attempts().await {
+        assert_refused(result, &["older than version 6", "`tenure sink sql postgres`"]);
+    }
+
+    database.sql(sql::MIGRATE);
+    attempts().await.into_iter().for_each(Result::unwrap);
     let (mut writer, _) = owner(&sink, &ann).await;
     write(&mut writer, 0).await.unwrap();
 
-    administrator.migrate().await.unwrap();
-    assert_eq!(sink.stored_leader_epoch(&ann).await.unwrap(), StoredLeaderEpoch::Absent);
-    write(&mut writer, 1).await.unwrap();
+    database.sql(&format!("REVOKE UPDATE ON tenure_fence_leader_epoch FROM {role}"));
+    assert_refused(sink.check_access(&ann).await, &["tenure_fence_leader_epoch"]);
+}
+
+#[tokio::test]
+async fn role_that_does_not_own_the_first_fence_installs_no_function() {
+    let Some(database) = Database::new() else { return };
+    let role = unique_name("service");
+    database.sql(&format!(
+        "{FENCE_0_1_0}; RESET ALL; CREATE ROLE {role} LOGIN; GRANT CREATE ON SCHEMA public TO {role}; \
+         GRANT SELECT, INSERT, UPDATE ON tenure_fence TO {role}"
+    ));
+    let url =
+        format!("{}?user={role}", database.server.url_of(&database.name, database.server.port()));
+    let sink = PostgresSink::connect_url(&url, PostgresSettings::default()).await.unwrap();
+
+    assert_refused(sink.migrate().await, &["must be owner", "`tenure sink sql postgres`"]);
+    assert_eq!(database.sql("SELECT count(*) FROM pg_proc WHERE proname LIKE 'tenure%'"), "0");
+}
+
+fn assert_refused(result: Result<(), SinkError>, parts: &[&str]) {
+    let Err(SinkError::Misconfigured(message)) = result else { panic!("{result:?}") };
+    assert!(parts.iter().all(|part| message.contains(part)), "{message}");
 }

@@ -60,20 +60,19 @@ impl OutboxTable {
 
     /// Allows publishing. Without `limits`, earlier ones stay.
     pub(crate) fn declare(&self, limits: Option<Limits>) -> String {
-        let Self { group, topic, ours, .. } = self;
+        let Self { group, topic, .. } = self;
         let Limits { bytes_max, needs_key, .. } = limits.unwrap_or(Limits::UNKNOWN);
         let insert = format!(
-            "INSERT INTO tenure_outbox_topic AS t VALUES ({group}, '{topic}', {bytes_max}) ON CONFLICT (group_name, topic) DO"
+            "INSERT INTO tenure_outbox_topic AS t (group_name, topic, bytes_max, needs_key) \
+             VALUES ({group}, '{topic}', {bytes_max}, {needs_key}) ON CONFLICT (group_name, topic) DO"
         );
         if limits.is_none() {
             return format!("{insert} NOTHING");
         }
 
-        // The table of release 0.1.3 lacks the second column.
         format!(
-            "{insert} UPDATE SET bytes_max = {bytes_max} WHERE t.bytes_max <> {bytes_max}; \
-             DO $$ BEGIN UPDATE tenure_outbox_topic SET needs_key = {needs_key} WHERE {ours} AND needs_key <> {needs_key}; \
-             EXCEPTION WHEN undefined_column THEN NULL; END $$"
+            "{insert} UPDATE SET bytes_max = {bytes_max}, needs_key = {needs_key} \
+             WHERE (t.bytes_max, t.needs_key) <> ({bytes_max}, {needs_key})"
         )
     }
 
@@ -92,9 +91,9 @@ impl OutboxTable {
 
     /// Returns the fence, and then the name of the outbox.
     pub(super) fn take(&self, epoch: Epoch, holder: &str) -> String {
-        // The lock orders this with `tenure_outbox_rename`. The table of release 0.1.3 lacks the column.
+        // The lock orders this with `tenure_outbox_rename`.
         format!(
-            "{}; SELECT (SELECT to_jsonb(t) ->> 'outbox_name' FROM tenure_outbox_topic t WHERE {} FOR SHARE)",
+            "{}; SELECT (SELECT outbox_name FROM tenure_outbox_topic WHERE {} FOR SHARE)",
             self.fence.register(self.resource.as_str(), Some(epoch), holder, PATIENCE),
             self.ours
         )

@@ -222,6 +222,8 @@ impl Transaction {
             return Ok(self.row(quoted[0]));
         } else if text.contains("tenure_fence_begin_many(") {
             self.move_offsets(&quoted).await?;
+        } else if text.contains("tenure_fence_start(") {
+            self.start(&quoted).await?;
         } else if text.contains("tenure_fence_begin(") {
             self.lock_fence(quoted[0], between(text, "', ", ")").parse().unwrap()).await?;
         } else if text.contains("SET sequence = sequence + 2") {
@@ -230,7 +232,8 @@ impl Transaction {
             fence.sequence += 2 * u64::from(fence.sequence == sequence);
         } else if text.contains("FROM tenure_fence WHERE resource") {
             return Ok(self.row(quoted[0]));
-        } else if text.contains("has_table_privilege") {
+        } else if text.contains("tenure_fence_leader_epoch") || text.contains("has_table_privilege")
+        {
             return Ok(Some(Columns::new()));
         } else if text.starts_with("INSERT INTO tenure_dead_letter")
             || text.starts_with("INSERT INTO tenure_deferred")
@@ -249,6 +252,8 @@ impl Transaction {
                 "CLOSE",
                 "DELETE",
                 "SELECT set_config",
+                "SELECT tenure_fence_set_leader(",
+                "CALL tenure_fence_protect()",
                 "SELECT (CASE concat(",
             ];
             assert!(ignored.iter().any(|start| text.starts_with(start)), "not modelled: {text}");
@@ -279,12 +284,34 @@ impl Transaction {
         });
 
         for (at, resource) in resources.into_iter().enumerate() {
-            let fence = self.lock_fence(resource, epochs[at].parse().unwrap()).await?;
-            if fence.sequence.to_string() != sequences[at] && !Protection::Fence.is_removed() {
-                return Err("TN003".into());
-            }
-            (fence.next_offset, fence.sequence) = (offsets[at].parse().ok(), fence.sequence + 1);
+            self.move_offset([resource, epochs[at], sequences[at], offsets[at]]).await?;
         }
+        Ok(())
+    }
+
+    async fn start(&mut self, arguments: &[&str]) -> Result<(), SqlError> {
+        let [lock_limit, idle_limit] =
+            [4, 5].map(|at| Duration::from_millis(arguments[at].parse().unwrap()));
+        self.idle_timeout = self.idle_timeout.min(idle_limit);
+
+        let of_session = self.statement_timeout;
+        self.statement_timeout = of_session.min(lock_limit);
+        let moved = self.move_offset([0, 1, 2, 3].map(|at| arguments[at])).await;
+        self.statement_timeout = of_session;
+        moved
+    }
+
+    async fn move_offset(
+        &mut self,
+        [resource, epoch, sequence, next]: [&str; 4],
+    ) -> Result<(), SqlError> {
+        let fence = self.lock_fence(resource, epoch.parse().unwrap()).await?;
+        if fence.sequence.to_string() != sequence && !Protection::Fence.is_removed() {
+            return Err("TN003".into());
+        }
+
+        fence.next_offset = next.parse().ok();
+        fence.sequence += 1;
         Ok(())
     }
 

@@ -1,7 +1,6 @@
 //! Notices that a migration has dropped one of Tenure's tables.
 
 use tenure_sdk::model::GroupId;
-use tenure_sink_postgres::sql::VERSION;
 
 use crate::dialect::Dialect;
 use crate::home::{Home, LockTimeout};
@@ -14,8 +13,6 @@ const PREVENTION: &str = "exclude Tenure's tables from your migration tool";
 /// The tables that are missing from a database that a service has used before.
 pub(super) struct Missing {
     fence: String,
-    /// Installs the fence.
-    script: String,
     /// Each table with the consequence of its loss.
     tables: Vec<(String, String)>,
 }
@@ -23,8 +20,7 @@ pub(super) struct Missing {
 impl Missing {
     /// Call this before the installation.
     pub(super) async fn find(database: &impl Home, group: &GroupId) -> Self {
-        let (fence, script) =
-            database.fence_sql().unwrap_or_else(|| (FENCE_DEFAULT.into(), String::new()));
+        let fence = database.fence_sql().map_or_else(|| FENCE_DEFAULT.into(), |(table, _)| table);
         let leader_epochs = format!("{fence}_leader_epoch");
 
         let candidates = if has_rows(database, &fence).await == Some(true) {
@@ -46,17 +42,12 @@ impl Missing {
                 tables.push((table, consequence));
             }
         }
-        Self { fence, script, tables }
+        Self { fence, tables }
     }
 
-    /// Call this after the installation. Creates what that has skipped, and warns about each new table.
-    pub(super) async fn recreate(self, database: &impl Home) {
+    /// Call this after the installation. Warns about each new table.
+    pub(super) async fn report(self, database: &impl Home) {
         for (table, consequence) in &self.tables {
-            if table.ends_with("_leader_epoch") && self.is_current_postgres(database).await {
-                // Without the privilege, the sink reports what an administrator must do.
-                drop(database.set_up(&self.script).await);
-            }
-
             if has_rows(database, table).await.is_some() {
                 tracing::warn!(
                     table,
@@ -64,12 +55,6 @@ impl Missing {
                 );
             }
         }
-    }
-
-    /// PostgreSQL skips the installation if the fence's functions are current. The script must not replace newer ones.
-    async fn is_current_postgres(&self, database: &impl Home) -> bool {
-        let query = format!("SELECT 1 WHERE {}_version() = {VERSION}", self.fence);
-        holds_in_postgres(database, &query).await
     }
 
     /// The error if PostgreSQL has the fence's functions without its table. An empty one could process records again.

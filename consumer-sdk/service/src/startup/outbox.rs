@@ -8,12 +8,11 @@ use tenure_sdk::source::RecordSource;
 use tenure_sink_postgres::tables;
 
 use super::retry::{Kind, Problem, retry};
-use super::{describe_missing, needs_administrator, topic_exists};
+use super::{describe_missing, needs_administrator, setup_command, topic_exists};
 use crate::home::Home;
 use crate::outbox::Outbox;
 use crate::relay::Output;
 use crate::relay::table::{CHECK_ACCESS, OutboxTable};
-use crate::route::rejection::describe;
 use crate::settings::Settings;
 
 /// Refuses a home that has no outbox.
@@ -58,7 +57,7 @@ pub(super) async fn require_topic(
     Err(Problem::new(Kind::MissingOutput, describe_missing(topic)))
 }
 
-/// Creates the tables if necessary, and declares the topics with their limits.
+/// Creates or upgrades the tables if necessary, and declares the topics with their limits.
 pub(crate) async fn install(
     database: &impl Home,
     outbox: &Outbox,
@@ -75,15 +74,29 @@ pub(crate) async fn install(
     }
     if statements.len() > 1 {
         let script = statements.join("; ");
-        upgrade(database).await;
-        retry("the database", settings, || declare(database, &script)).await?;
+        retry("the database", settings, || prepare(database, outbox, &script)).await?;
     }
     Ok(())
 }
 
-/// Adds what the outbox of an earlier release lacks, if the role may. The service works without it.
-async fn upgrade(database: &impl Home) {
-    // Returns the schema, unless its functions are current and bound to it. A process of 0.1.3 may have replaced them.
+async fn prepare(database: &impl Home, outbox: &Outbox, script: &str) -> Result<(), Problem> {
+    let prepared = async {
+        upgrade(database).await?;
+        declare(database, script).await
+    };
+    let cause = match prepared.await {
+        Err(SinkError::Misconfigured(cause)) => cause,
+        prepared => return Ok(prepared?),
+    };
+
+    let role = database.query("SELECT quote_ident(current_user)").await?;
+    let role = role.into_iter().flatten().flatten().next().unwrap_or_default();
+    Err(needs_administrator(&cause, &setup_script(&role), &setup_command(database, outbox)))
+}
+
+/// Adds what the outbox of an earlier release lacks.
+async fn upgrade(database: &impl Home) -> Result<(), SinkError> {
+    // Returns the schema, unless its functions are current and bound to it.
     const OUTDATED: &str = "\
         SELECT relnamespace::regnamespace FROM pg_class WHERE oid = to_regclass('tenure_outbox') AND NOT EXISTS (\
             SELECT FROM pg_proc, pg_attribute WHERE pronamespace = relnamespace AND proname = 'tenure_publish' \
@@ -92,32 +105,25 @@ async fn upgrade(database: &impl Home) {
             AND EXISTS (SELECT FROM pg_proc WHERE pronamespace = relnamespace AND proname = 'tenure_outbox_rename' \
                 AND prosrc LIKE '%epoch + 1%'))";
 
-    // The declaration reports an outage.
-    let rows = database.query(OUTDATED).await.unwrap_or_default();
-    let Some(schema) = rows.into_iter().flatten().flatten().next() else { return };
+    let rows = database.query(OUTDATED).await?;
+    let Some(schema) = rows.into_iter().flatten().flatten().next() else { return Ok(()) };
 
     let script = format!("SET LOCAL search_path = {schema}; {}", tables::OUTBOX_UPGRADE);
-    if let Err(error) = database.set_up(&script).await {
-        tracing::info!(
-            cause = describe(&error).split("; ").next(),
-            "the outbox keeps the functions of an earlier release; to upgrade them, have an administrator run the \
-             output of `tenure sink sql postgres --outbox`"
-        );
+    match database.set_up(&script).await {
+        Err(SinkError::Misconfigured(cause)) => Err(SinkError::Misconfigured(format!(
+            "the outbox is outdated, and this role may not upgrade it: {cause}"
+        ))),
+        upgraded => upgraded,
     }
 }
 
-async fn declare(database: &impl Home, script: &str) -> Result<(), Problem> {
-    let declared = match database.set_up(script).await {
+async fn declare(database: &impl Home, script: &str) -> Result<(), SinkError> {
+    match database.set_up(script).await {
         Err(error) if error.class() == ErrorClass::Misconfigured => {
             database.set_up(&format!("{}\n{script}", tables::OUTBOX)).await
         }
         declared => declared,
-    };
-    let Err(SinkError::Misconfigured(cause)) = declared else { return Ok(declared?) };
-
-    let role = database.query("SELECT quote_ident(current_user)").await?;
-    let role = role.into_iter().flatten().flatten().next().unwrap_or_default();
-    Err(needs_administrator(&cause, &setup_script(&role)))
+    }
 }
 
 /// Creates the outbox, and lets `role` use it.

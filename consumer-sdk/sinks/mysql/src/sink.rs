@@ -1,7 +1,7 @@
 //! The sink: connects and keeps the fences.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Once};
 
 use sqlx::mysql::{MySqlConnectOptions, MySqlRow};
 use sqlx::pool::PoolConnection;
@@ -35,9 +35,8 @@ pub struct MysqlSink {
     flavour: Flavour,
     pool: Pool,
     has_named_locks: bool,
-    /// Whether the user can use the leader epoch table, as of the last acquire.
+    /// False in a secondary sink, from which no consumer reads them.
     stores_leader_epochs: Arc<AtomicBool>,
-    warning: Arc<Once>,
     /// Set in the sink of a service.
     call: Option<CallLimits>,
 }
@@ -88,18 +87,17 @@ impl MysqlSink {
             pool,
             has_named_locks,
             stores_leader_epochs: Arc::default(),
-            warning: Arc::new(Once::new()),
             call: None,
         };
         sink.check_table().await?;
         Ok(sink)
     }
 
-    /// Creates the fence table where there is none. May run any number of times.
+    /// Creates the fence table and that of the leader epochs, unless they exist. May run any number of times.
     ///
     /// # Errors
     ///
-    /// Any [`SinkError`].
+    /// [`SinkError::Misconfigured`] if the user may not create them. The message names what an administrator must run.
     pub async fn migrate(&self) -> Result<(), SinkError> {
         let create =
             |table| sqlx::raw_sql(AssertSqlSafe(self.over(table, &[]))).execute(self.pool());
@@ -109,10 +107,11 @@ impl MysqlSink {
             self.check_table().await?;
         }
 
-        match create(sql::MIGRATE_LEADER_EPOCH).await.map_err(classify) {
-            // The sink works without this table, and warns at the first acquire.
-            Ok(_) | Err(SinkError::Misconfigured(_)) => Ok(()),
-            Err(error) => Err(error),
+        match ask(&self.pool, self.over(sql::PROBE_LEADER_EPOCH, &[])).await {
+            Err(SinkError::Misconfigured(_)) => {
+                create(sql::MIGRATE_LEADER_EPOCH).await.map(drop).map_err(of_fence)
+            }
+            probed => probed.map(drop),
         }
     }
 
@@ -301,21 +300,15 @@ impl FenceStore for MysqlSink {
     }
 
     async fn check_access(&self, grant: &Grant) -> Result<(), SinkError> {
-        self.open(grant, &sql::check_access(&self.settings.table)).await.map(drop)
+        let table = &self.settings.table;
+        let checks =
+            [table, &format!("{table}_leader_epoch")].map(|table| sql::check_access(table));
+        self.open(grant, &checks.join("; ")).await.map(drop)
     }
 
     async fn stored_leader_epoch(&self, grant: &Grant) -> Result<StoredLeaderEpoch, SinkError> {
-        let check = sql::check_access(&format!("{}_leader_epoch", self.settings.table));
         let read = self.over(sql::READ_LEADER_EPOCH, &[Literal::Text(grant.resource.as_str())]);
-        let row = match self.open(grant, &format!("{check}; {read}")).await {
-            Err(SinkError::Misconfigured(cause)) if cause.contains("_leader_epoch") => {
-                self.stores_leader_epochs.store(false, Ordering::Relaxed);
-                self.warning
-                    .call_once(|| tracing::warn!(cause, "a truncated Kafka log can go undetected"));
-                return Ok(StoredLeaderEpoch::Unsupported);
-            }
-            opened => opened?.1,
-        };
+        let (_, row) = self.open(grant, &read).await?;
 
         self.stores_leader_epochs.store(true, Ordering::Relaxed);
         Ok(row.as_ref().and_then(leader_epoch).unwrap_or(StoredLeaderEpoch::Absent))

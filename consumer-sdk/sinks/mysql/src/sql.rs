@@ -24,6 +24,9 @@ CREATE TABLE IF NOT EXISTS tenure_fence_leader_epoch (
     leader_epoch INT             NULL
 ) ENGINE = InnoDB";
 
+/// Fails unless the user can read that table.
+pub(crate) const PROBE_LEADER_EPOCH: &str = "SELECT 1 FROM tenure_fence_leader_epoch LIMIT 0";
+
 /// Parameters: resource, offset, leader epoch.
 pub(crate) const STORE_LEADER_EPOCH: &str = "\
 INSERT INTO tenure_fence_leader_epoch VALUES (?, ?, ?)

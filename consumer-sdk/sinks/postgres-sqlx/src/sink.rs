@@ -123,10 +123,9 @@ impl SqlxSink {
     ///
     /// # Errors
     ///
-    /// [`SinkError::Misconfigured`] if the role may not create them. The message names what an administrator must run.
+    /// [`SinkError::Misconfigured`] if the role may not create or upgrade them. The message names what an administrator must run.
     pub async fn migrate(&self) -> Result<(), SinkError> {
-        let migrate = self.settings().fence().migrate_if_writable();
-        let script = format!("SET TRANSACTION READ WRITE; {HONOR_READ_ONLY}; {migrate}");
+        let script = self.statements.migrate();
         let migrated = sqlx::raw_sql(AssertSqlSafe(script)).execute(&self.pool).await;
         migrated.map(drop).map_err(|error| of_call(error, Epoch::FIRST))
     }

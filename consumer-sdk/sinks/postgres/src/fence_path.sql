@@ -23,7 +23,7 @@ END $$;
 -- tenure_fence_start does the work of tenure_fence_next and tenure_fence_protect in one update, and stores no leader epoch. With
 -- checks_defaults, it fails unless the session has its default role and search_path. A search_path of its own would hide the
 -- caller's, so its text names the schema of the table.
--- tenure_fence_open is the same as a procedure, for members of 0.1.6.
+-- tenure_fence_open is the same as a procedure. Members of 0.1.7 recognize version 6 by it, and version 4 by tenure_fence_next.
 DO $$
 DECLARE
     fence pg_class := (SELECT c FROM pg_class c WHERE oid = to_regclass('tenure_fence'));

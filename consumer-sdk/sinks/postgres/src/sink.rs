@@ -114,12 +114,10 @@ impl PostgresSink {
     ///
     /// # Errors
     ///
-    /// [`SinkError::Misconfigured`] if the role may not create them. The message names what an administrator must run.
+    /// [`SinkError::Misconfigured`] if the role may not create or upgrade them. The message names what an administrator must run.
     pub async fn migrate(&self) -> Result<(), SinkError> {
         let client = self.pool.get().await.map_err(no_connection)?;
-        let migrate = self.settings().fence().migrate_if_writable();
-        let script = format!("SET TRANSACTION READ WRITE; {HONOR_READ_ONLY}; {migrate}");
-        let migrated = client.batch_execute(&script).await;
+        let migrated = client.batch_execute(&self.statements.migrate()).await;
         migrated.map_err(|error| of_call(error, tenure_model::Epoch::FIRST))
     }
 
@@ -181,9 +179,8 @@ impl PostgresSink {
         if leader_epoch.is_some() {
             let store =
                 self.statements.store_leader_epoch(&format!("${first}, ${third}, ${fifth}"));
-            if !always_runs_in_with(&store) {
-                selected = "(SELECT count(*) FROM leader)";
-            }
+            // PostgreSQL skips a `SELECT` in `WITH` that nothing references.
+            selected = "(SELECT count(*) FROM leader)";
             with = format!("{with}, leader AS ({store})");
             parameters.push(&leader_epoch);
         }

@@ -14,6 +14,9 @@ const BIND_TO_SCHEMA: &str = include_str!("fence_path.sql");
 /// Version of the functions in [`MIGRATE`], which `tenure_fence_version()` returns.
 pub const VERSION: u32 = 6;
 
+/// The ends of the names of the routines that a service calls for a message.
+const ROUTINES: [&str; 6] = ["start", "set_leader", "protect", "arm", "deallocate", "read_only"];
+
 /// Opens a transaction; names the isolation, because a database may have another default.
 pub const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE";
 
@@ -27,16 +30,6 @@ pub const MAKE_DURABLE: &str = "SELECT set_config('synchronous_commit', 'on', tr
 /// It names the isolation level, because a standby refuses every query under a default of `serializable`.
 pub const END_SESSION: &str =
     "ROLLBACK; BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pg_terminate_backend(pg_backend_pid())";
-
-/// Removes the prepared statements of tokio-postgres and sqlx, whose names collide in a session that a pooler shares.
-///
-/// Keeps the pooler's own statements, and the type lookups that tokio-postgres cannot prepare again.
-pub const DEALLOCATE: &str = "\
-DO $$ DECLARE prepared text; BEGIN
-    FOR prepared IN SELECT name FROM pg_prepared_statements
-        WHERE name ~ '^sqlx_s_' OR name ~ '^s[0-9]+$' AND statement !~ 'FROM pg_catalog.pg_(type|enum|attribute)'
-    LOOP EXECUTE format('DEALLOCATE %I', prepared); END LOOP;
-END $$";
 
 /// SQLSTATE of a refusal by the fence. Its detail is the current epoch, or empty without a row: [`current_epoch`].
 pub const FENCED: &str = "TN002";
@@ -61,7 +54,7 @@ pub fn next_step(sqlstate: &str) -> &'static str {
         }
         "42501" => {
             "; have an administrator run what `tenure sink sql postgres` prints, and grant SELECT, INSERT and UPDATE on \
-             its table"
+             its tables"
         }
         "25P02" => {
             "; the handler ignored the error of a statement: return it instead of committing"
@@ -165,8 +158,8 @@ impl Fence {
         Self { table: table.to_owned() }
     }
 
-    /// Installs [`MIGRATE`] where there is no such version yet, for one process at a time. A role that may not
-    /// upgrade an older version continues with it.
+    /// Installs [`MIGRATE`] where there is no such version yet, for one process at a time. If the role may not upgrade
+    /// an older version, it fails and names the command for an administrator.
     #[must_use]
     pub fn migrate(&self) -> String {
         format!("SET TRANSACTION READ WRITE; {}", self.migrate_if_writable())
@@ -179,25 +172,82 @@ impl Fence {
         let table = &self.table;
         let (text, bind) = (schema(table), for_table(BIND_TO_SCHEMA, table));
         let name = quoted(&identifier(table));
+        let advice = self.advice();
 
         // An upgrade must not create an empty fence: neither in place of a dropped one, nor earlier in the path.
         format!(
             "DO $migrate$ DECLARE
     path text := current_setting('search_path');
+    version int;
 BEGIN
     PERFORM pg_advisory_xact_lock(hashtextextended('{table}_version', 0));
-    IF to_regprocedure('{table}_version()') IS NOT NULL THEN
-        IF {table}_version() = {VERSION} THEN EXECUTE $text${bind}$text$; END IF;
-        IF {table}_version() >= {VERSION} THEN RETURN; END IF;
-        IF to_regclass({name}) IS NULL THEN RETURN; END IF;
+    IF to_regprocedure('{table}_version()') IS NULL THEN
+        version := 0;
+    ELSE
+        version := {table}_version();
+        IF version > {VERSION} OR to_regclass({name}) IS NULL THEN RETURN; END IF;
+        IF version = {VERSION} AND to_regclass('{table}_leader_epoch') IS NOT NULL THEN
+            EXECUTE $text${bind}$text$;
+            RETURN;
+        END IF;
         PERFORM set_config('search_path', relnamespace::regnamespace::text, true) FROM pg_class WHERE oid = to_regclass({name});
     END IF;
+
     EXECUTE $text${text}$text$;
+    IF to_regproc('{table}_start') IS NULL THEN RAISE insufficient_privilege USING MESSAGE = 'must be owner of table {table}'; END IF;
     PERFORM set_config('search_path', path, true);
 EXCEPTION WHEN insufficient_privilege THEN
-    IF to_regprocedure('{table}_version()') IS NULL THEN RAISE; END IF;
+    IF to_regclass({name}) IS NULL THEN RAISE; END IF;
+    IF version < {VERSION} THEN
+        RAISE '{table} is older than version {VERSION}, and this role may not upgrade it: %; {advice}', SQLERRM USING ERRCODE = '55000';
+    END IF;
 END $migrate$"
         )
+    }
+
+    /// Fails unless the functions are current, and the role may use them and the table of leader epochs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check(&self) -> String {
+        let table = &self.table;
+        let may_call =
+            |routine| format!("has_function_privilege(to_regproc('{routine}'), 'EXECUTE')");
+        let may_call_all = self.routines().map(may_call).join(" AND ");
+        let has_leader_epochs = self.has_leader_epochs();
+        let advice = self.advice();
+
+        format!(
+            "DO $check$ BEGIN
+    IF {table}_version() < {VERSION} THEN
+        RAISE '{table} is older than version {VERSION}; {advice}' USING ERRCODE = '55000';
+    ELSIF NOT ({has_leader_epochs}) THEN
+        RAISE '{table}_leader_epoch is missing or not writable; {advice}' USING ERRCODE = '55000';
+    ELSIF ({may_call_all}) IS NOT TRUE THEN
+        RAISE 'a function of {table} is missing or not executable; {advice}, and `{}`', quote_ident(current_user)
+            USING ERRCODE = '55000';
+    END IF;
+END $check$",
+            self.grant_routines("%")
+        )
+    }
+
+    /// Lets `role` call the routines that a service needs for a message. By default, every role may.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn grant_routines(&self, role: &str) -> String {
+        format!("GRANT EXECUTE ON ROUTINE {} TO {role}", self.routines().join(", "))
+    }
+
+    fn routines(&self) -> [String; 6] {
+        ROUTINES.map(|routine| format!("{}_{routine}", self.table))
+    }
+
+    fn advice(&self) -> String {
+        let command = match self.table.as_str() {
+            "tenure_fence" => "tenure sink sql postgres".to_owned(),
+            table => format!("tenure sink sql postgres --table {table}"),
+        };
+        format!("have an administrator run the output of `{command}`")
     }
 
     /// Raises the fence; without an epoch, to the next one.

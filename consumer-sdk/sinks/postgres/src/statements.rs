@@ -10,8 +10,8 @@ mod protection;
 mod session;
 mod terms;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Once};
 
 use tenure_model::NextOffset;
 use tenure_sdk::grant::Grant;
@@ -72,10 +72,6 @@ const RUN_DEFERRED: &str = "SET CONSTRAINTS ALL IMMEDIATE";
 const REFUSED_END: &str =
     "a handler must not send COMMIT or ROLLBACK: return an error, or use a savepoint";
 
-/// Whether `pg_stat_statements` keeps an entry for each `CALL` with other arguments.
-const TRACKS_EACH_CALL: &str = "current_setting('pg_stat_statements.track_utility', true) = 'on' \
-    AND current_setting('server_version_num')::int < 170000";
-
 /// The settings of a sink, and what it has learnt about its database.
 #[derive(Debug)]
 pub struct Statements {
@@ -85,13 +81,8 @@ pub struct Statements {
     owns_sessions: AtomicBool,
     /// Whether a connection has had another role or `search_path` than its defaults.
     has_custom_sessions: AtomicBool,
+    /// False in a secondary sink, from which no consumer reads them.
     stores_leader_epochs: AtomicBool,
-    /// Whether the role could call the functions of version 4 at the last acquire.
-    has_version_4: AtomicBool,
-    /// The same for the procedures of version 5.
-    has_version_5: AtomicBool,
-    /// The same for the routines of version 6.
-    has_version_6: AtomicBool,
     stored_leaders: StoredLeaders,
     /// False once an acquire has found that no session is read-only by default.
     has_read_only_default: AtomicBool,
@@ -99,8 +90,6 @@ pub struct Statements {
     is_direct: AtomicBool,
     session: Session,
     reconnect: Arc<Reconnect>,
-    warning: Once,
-    statistics_warning: Once,
 }
 
 impl Statements {
@@ -114,16 +103,11 @@ impl Statements {
             owns_sessions: AtomicBool::new(false),
             has_custom_sessions: AtomicBool::new(false),
             stores_leader_epochs: AtomicBool::new(false),
-            has_version_4: AtomicBool::new(false),
-            has_version_5: AtomicBool::new(false),
-            has_version_6: AtomicBool::new(false),
             stored_leaders: StoredLeaders::default(),
             has_read_only_default: AtomicBool::new(true),
             is_direct: AtomicBool::new(false),
             session: Session::default(),
             reconnect: Arc::default(),
-            warning: Once::new(),
-            statistics_warning: Once::new(),
         }))
     }
 
@@ -178,13 +162,20 @@ impl Statements {
         if may_be_overridden { HONOR_READ_ONLY } else { HONOR_ANY_READ_ONLY }
     }
 
-    /// Fails unless the fence is installed and the role has its privileges. Changes nothing.
+    /// Installs or upgrades the fence, in a transaction of its own.
+    pub fn migrate(&self) -> String {
+        let migrate = self.settings.fence().migrate_if_writable();
+        format!("SET TRANSACTION READ WRITE; {HONOR_READ_ONLY}; {migrate}")
+    }
+
+    /// Fails unless the fence is current and the role has its privileges. Changes nothing.
     pub fn check_access(&self, grant: &Grant) -> String {
-        let (name, table) = (&self.settings.table, identifier(&self.settings.table));
+        let table = identifier(&self.settings.table);
         format!(
             "{}; UPDATE {table} SET sequence = sequence WHERE false; \
-             INSERT INTO {table} SELECT * FROM {table} WHERE false; SELECT {name}_version()",
-            self.settings.bounds(&grant.lease)
+             INSERT INTO {table} SELECT * FROM {table} WHERE false; {}",
+            self.settings.bounds(&grant.lease),
+            self.settings.fence().check()
         )
     }
 
@@ -215,30 +206,17 @@ impl Statements {
         statements.join("; ")
     }
 
-    /// Whether the role can use the leader epoch table, as of the last acquire.
+    /// Whether the sink is a home, whose writes store Kafka's leader epoch.
     pub fn stores_leader_epochs(&self) -> bool {
         self.stores_leader_epochs.load(Ordering::Relaxed)
     }
 
-    fn has_version_4(&self) -> bool {
-        self.has_version_4.load(Ordering::Relaxed)
-    }
-
-    fn has_version_5(&self) -> bool {
-        self.has_version_5.load(Ordering::Relaxed)
-    }
-
-    /// Whether the role could call the routines of version 6 at the last acquire.
-    pub fn has_version_6(&self) -> bool {
-        self.has_version_6.load(Ordering::Relaxed)
-    }
-
-    /// Empty without a pooler. The server compiles a `DO` block each time, and a procedure once.
+    /// Removes the prepared statements from a session that a pooler shares. Empty without a pooler.
     fn deallocate(&self) -> String {
-        match (self.is_pooled(), self.has_version_5()) {
-            (false, _) => String::new(),
-            (true, false) => sql::DEALLOCATE.to_owned(),
-            (true, true) => format!("CALL {}_deallocate()", self.settings.table),
+        if self.is_pooled() {
+            format!("CALL {}_deallocate()", self.settings.table)
+        } else {
+            String::new()
         }
     }
 
@@ -249,96 +227,26 @@ impl Statements {
 
     /// Stores a row of the leader epoch table; `values` are the expressions of its three columns.
     pub fn store_leader_epoch(&self, values: &str) -> String {
-        if self.has_version_4() {
-            return format!("SELECT {}_set_leader({values})", self.settings.table);
-        }
-
-        format!(
-            "INSERT INTO {}_leader_epoch VALUES ({values}) ON CONFLICT (resource) \
-             DO UPDATE SET next_offset = excluded.next_offset, leader_epoch = excluded.leader_epoch",
-            self.settings.table
-        )
+        format!("SELECT {}_set_leader({values})", self.settings.table)
     }
 
-    /// Reads the stored leader epoch through `query`, and records whether the table and the newest functions are usable,
-    /// and whether sessions are read-only by default.
+    /// Reads the stored leader epoch through `query`, and records whether sessions are read-only by default.
     pub async fn stored_leader_epoch<F: Future<Output = Result<Columns, SinkError>>>(
         &self,
         grant: &Grant,
-        query: impl Fn(String) -> F,
+        query: impl FnOnce(String) -> F,
     ) -> Result<StoredLeaderEpoch, SinkError> {
-        let (table, resource) = (&self.settings.table, quoted(grant.resource.as_str()));
-        let check = self.settings.fence().has_leader_epochs();
-        let facts = format!(
-            "({check}), {HAS_READ_ONLY_DEFAULT}, {TRACKS_EACH_CALL}, {}",
-            self.check_versions()
-        );
-        let read = format!(
-            "SELECT next_offset, leader_epoch, {facts} FROM (SELECT) AS one \
-             LEFT JOIN {table}_leader_epoch ON resource = {resource}"
-        );
-
-        // A handoff waits for this, so a table that was usable is read and checked in one query.
-        if self.stores_leader_epochs()
-            && let Ok(row) = query(read.clone()).await
-            && is_true(&row, 2)
-        {
-            self.note_facts(&row, 3);
-            return Ok(leader_epoch(&row));
-        }
-
-        let checked = query(format!("SELECT {facts}")).await?;
-        let is_usable = is_true(&checked, 0);
-        self.note_facts(&checked, 1);
-        self.stores_leader_epochs.store(is_usable, Ordering::Relaxed);
-        if !is_usable {
-            self.warning.call_once(|| {
-                tracing::warn!(
-                    "{table}_leader_epoch is missing or not writable, so a truncated Kafka log can go undetected; \
-                     have an administrator run the output of `tenure sink sql postgres --table {table}`"
-                );
-            });
-            return Ok(StoredLeaderEpoch::Unsupported);
-        }
-
-        Ok(leader_epoch(&query(read).await?))
-    }
-
-    /// Records the facts about the server and the functions, which begin at the column `first`.
-    fn note_facts(&self, row: &Columns, first: usize) {
-        let [is_read_only, tracks_each_call, has_4, has_5, has_6] =
-            std::array::from_fn(|index| is_true(row, first + index));
-        self.has_read_only_default.store(is_read_only, Ordering::Relaxed);
-        self.has_version_4.store(has_4, Ordering::Relaxed);
-        self.has_version_5.store(has_5, Ordering::Relaxed);
-        self.has_version_6.store(has_5 && has_6, Ordering::Relaxed);
-
-        // The role cannot upgrade version 5. Avoiding its procedure would cost the server 40 to 80% more for each message.
-        if tracks_each_call && has_5 && !has_6 {
-            let table = &self.settings.table;
-            self.statistics_warning.call_once(|| {
-                tracing::warn!(
-                    "{table}_start is missing or not executable, so each message with its own transaction adds an entry to \
-                     pg_stat_statements and evicts others; have an administrator run the output of \
-                     `tenure sink sql postgres --table {table}`, and restart the service"
-                );
-            });
-        }
-    }
-
-    /// Expressions for versions 4 to 6. A role may have been granted only the earlier functions.
-    fn check_versions(&self) -> String {
         let table = &self.settings.table;
-        let may_call = |function: &str| {
-            format!("has_function_privilege(to_regproc('{table}_{function}'), 'EXECUTE')")
-        };
-        let of_4 = ["next", "set_leader"].map(may_call).join(" AND ");
-        let of_5 =
-            ["open", "protect", "arm", "deallocate", "set_leader"].map(may_call).join(" AND ");
-        let of_6 = ["start", "read_only"].map(may_call).join(" AND ");
+        let resource = quoted(grant.resource.as_str());
+        let row = query(format!(
+            "SELECT next_offset, leader_epoch, {HAS_READ_ONLY_DEFAULT} FROM (SELECT) AS one \
+             LEFT JOIN {table}_leader_epoch ON resource = {resource}"
+        ))
+        .await?;
 
-        let check = |(version, routines)| format!("{table}_version() >= {version} AND {routines}");
-        [(4, of_4), (5, of_5), (6, of_6)].map(check).join(", ")
+        self.has_read_only_default.store(is_true(&row, 2), Ordering::Relaxed);
+        self.stores_leader_epochs.store(true, Ordering::Relaxed);
+        Ok(leader_epoch(&row))
     }
 }
 

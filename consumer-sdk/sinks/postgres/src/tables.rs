@@ -17,6 +17,6 @@ pub const SCHEMA: &str = include_str!("tables/schema.sql");
 pub const OUTBOX: &str =
     concat!(include_str!("tables/outbox.sql"), "\n", include_str!("tables/outbox_functions.sql"));
 
-/// The part of [`OUTBOX`] that has changed since release 0.1.3. It does not lock `tenure_outbox`.
+/// The part of [`OUTBOX`] that upgrades an existing outbox. It does not lock `tenure_outbox`.
 #[doc(hidden)]
 pub const OUTBOX_UPGRADE: &str = include_str!("tables/outbox_functions.sql");

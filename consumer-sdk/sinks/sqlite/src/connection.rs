@@ -1,8 +1,8 @@
 //! The one connection of a sink, used by one caller at a time and off the async runtime's threads.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use rusqlite::{Connection, InterruptHandle};
@@ -25,9 +25,8 @@ pub(crate) const PAUSE_OF_REGISTRATION: Duration = Duration::from_micros(100);
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) settings: SqliteSettings,
-    /// Whether the leader epoch table exists, as of the last acquire.
+    /// False in a secondary sink, from which no consumer reads them.
     pub(crate) stores_leader_epochs: AtomicBool,
-    pub(crate) warning: Once,
     connection: Arc<Mutex<Connection>>,
 }
 
@@ -109,7 +108,6 @@ impl Shared {
         Ok(Self {
             settings,
             stores_leader_epochs: AtomicBool::new(false),
-            warning: Once::new(),
             connection: Arc::new(Mutex::new(connection)),
         })
     }

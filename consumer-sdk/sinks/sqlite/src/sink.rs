@@ -77,6 +77,18 @@ impl SqliteSink {
         FenceWriter::beside(self, grant)
     }
 
+    async fn read_leader_epoch(&self, grant: &Grant) -> Result<StoredLeaderEpoch, SinkError> {
+        let resource = grant.resource.clone();
+        let read = move |connection: &Connection, shared: &Shared| {
+            let sql = shared.over(sql::READ_LEADER_EPOCH);
+            connection
+                .query_row(&sql, [resource.as_str()], leader_epoch)
+                .optional()
+                .map_err(of_fence)
+        };
+        Ok(self.run(read).await.1?.unwrap_or(StoredLeaderEpoch::Absent))
+    }
+
     async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Connection, &Shared) -> Result<T, SinkError> + Send + 'static,
@@ -108,29 +120,15 @@ impl FenceStore for SqliteSink {
         class_of(error)
     }
 
-    async fn stored_leader_epoch(&self, grant: &Grant) -> Result<StoredLeaderEpoch, SinkError> {
-        let (sql, resource) = (self.shared.over(sql::READ_LEADER_EPOCH), grant.resource.clone());
-        let read = move |connection: &Connection| {
-            connection.query_row(&sql, [resource.as_str()], leader_epoch).optional()
-        };
+    async fn check_access(&self, grant: &Grant) -> Result<(), SinkError> {
+        self.read(grant).await?;
+        self.read_leader_epoch(grant).await.map(drop)
+    }
 
-        match self.with_connection(read).await {
-            Ok(stored) => {
-                self.shared.stores_leader_epochs.store(true, Ordering::Relaxed);
-                Ok(stored.unwrap_or(StoredLeaderEpoch::Absent))
-            }
-            Err(SinkError::Misconfigured(cause)) => {
-                self.shared.stores_leader_epochs.store(false, Ordering::Relaxed);
-                self.shared.warning.call_once(|| {
-                    tracing::warn!(
-                        cause,
-                        "a truncated Kafka log can go undetected: run what `tenure sink sql sqlite` prints"
-                    );
-                });
-                Ok(StoredLeaderEpoch::Unsupported)
-            }
-            Err(error) => Err(error),
-        }
+    async fn stored_leader_epoch(&self, grant: &Grant) -> Result<StoredLeaderEpoch, SinkError> {
+        let stored = self.read_leader_epoch(grant).await?;
+        self.shared.stores_leader_epochs.store(true, Ordering::Relaxed);
+        Ok(stored)
     }
 
     async fn raise(&self, grant: &Grant) -> Result<FenceRow, SinkError> {

@@ -18,16 +18,19 @@ fn shared() -> Option<&'static MariaDb> {
     require(SHARED.get_or_init(MariaDb::start_secured).as_ref().map_err(Clone::clone))
 }
 
-/// Creates the fence table alone, as an earlier release did.
 fn install(server: &MariaDb, database: &str) {
-    let grant = format!(
-        "GRANT SELECT, INSERT, UPDATE ON tenure_fence TO {SERVICE}, {}",
-        Certificates::CLIENT
-    );
-    server.sql(
-        "mysql",
-        &format!("CREATE DATABASE {database}; USE {database}; {}; {grant}", sql::MIGRATE),
-    );
+    install_fence_alone(server, database);
+    install_table(server, database, sql::MIGRATE_LEADER_EPOCH, "tenure_fence_leader_epoch");
+}
+
+fn install_fence_alone(server: &MariaDb, database: &str) {
+    server.sql("mysql", &format!("CREATE DATABASE {database}"));
+    install_table(server, database, sql::MIGRATE, "tenure_fence");
+}
+
+fn install_table(server: &MariaDb, database: &str, create: &str, table: &str) {
+    let users = format!("{SERVICE}, {}", Certificates::CLIENT);
+    server.sql(database, &format!("{create}; GRANT SELECT, INSERT, UPDATE ON {table} TO {users}"));
 }
 
 fn url(server: &MariaDb, port: u16, database: &str, parameters: &str) -> String {
@@ -57,11 +60,25 @@ async fn sink_works_over_tls_with_minimal_grants() {
         sink.migrate().await.unwrap();
         acquire(&sink, &grant).await.begin().await.unwrap().commit(at(epoch)).await.unwrap();
 
-        assert_eq!(sink.stored_leader_epoch(&grant).await.unwrap(), StoredLeaderEpoch::Unsupported);
+        assert_eq!(sink.stored_leader_epoch(&grant).await.unwrap(), StoredLeaderEpoch::Absent);
         assert!(!format!("{sink:?}").contains(PASSWORD));
         assert_check_passes(&url);
     }
     assert_eq!(server.sql("minimal", "SELECT count(*) FROM tenure_fence"), "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn user_that_may_not_create_the_table_of_leader_epochs_is_refused() {
+    let Some(server) = shared() else { return };
+    install_fence_alone(server, "outdated");
+    let sink = connect(&url(server, server.port(), "outdated", VERIFIED)).await.unwrap();
+
+    assert_named(sink.migrate().await, "`tenure sink sql mysql`");
+    assert_named(sink.check_access(&grant(0, 1)).await, "`tenure sink sql mysql`");
+
+    install_table(server, "outdated", sql::MIGRATE_LEADER_EPOCH, "tenure_fence_leader_epoch");
+    sink.migrate().await.unwrap();
+    sink.check_access(&grant(0, 1)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

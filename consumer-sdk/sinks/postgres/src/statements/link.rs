@@ -37,11 +37,10 @@ impl Link {
         Self { text, position: Position::of(to) }
     }
 
-    /// The text with `placeholders` for the four fields of the position. `None` for the functions before version 4.
+    /// The text with `placeholders` for the four fields of the position.
     #[must_use]
-    pub fn with_placeholders(&self, placeholders: &str) -> Option<String> {
-        let (before, after) = self.text.split_once(&self.position.to_sql())?;
-        Some([before, placeholders, after].concat())
+    pub fn with_placeholders(&self, placeholders: &str) -> String {
+        self.text.replacen(&self.position.to_sql(), placeholders, 1)
     }
 }
 

@@ -86,15 +86,16 @@ impl Statements {
         timeouts: Timeouts,
     ) -> Frame {
         let scoping = self.session.scoping();
+        let start = scoping.start().expect("a shared transaction saves its session");
         let first = match lock.select(grant, timeouts) {
-            None => format!("SELECT {}", scoping.start()),
-            Some(lock) => format!("{lock}, {}", scoping.start()),
+            None => format!("SELECT {start}"),
+            Some(lock) => format!("{lock}, {start}"),
         };
 
         let update = self.move_within(grant, moves, timeouts);
 
         // Without a deadline, the transaction is too short for the cursor's snapshot to matter.
-        let guard = if self.has_version_5() && timeouts.response.is_some() {
+        let guard = if timeouts.response.is_some() {
             format!("CALL {}_protect()", self.settings.table)
         } else {
             FORBID_COMMIT.to_owned()
@@ -116,12 +117,7 @@ impl Statements {
     }
 
     /// Sets the timeouts and moves the offsets.
-    pub(super) fn move_within(
-        &self,
-        grant: &Grant,
-        moves: &[Move<'_>],
-        timeouts: Timeouts,
-    ) -> String {
+    fn move_within(&self, grant: &Grant, moves: &[Move<'_>], timeouts: Timeouts) -> String {
         let update = match timeouts.statement {
             Some(_) => self.move_only(moves),
             None => {

@@ -3,9 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::many::leader_epoch;
-use super::{
-    FORBID_COMMIT, Frame, HONOR_READ_ONLY, Lock, Move, Position, Scoping, Statements, Terms,
-};
+use super::{Frame, HONOR_READ_ONLY, Lock, Move, Position, Scoping, Statements, Terms};
 use crate::settings::{Timeouts, millis};
 use crate::sql::quoted;
 
@@ -41,9 +39,9 @@ impl Statements {
         self.own_frame(to, timeouts, scoping, has_new_leader)
     }
 
-    /// An own transaction has committed. Before version 4, its leader epoch holds for no later offset.
+    /// An own transaction has committed.
     pub(crate) fn note_own_commit(&self, write: Move<'_>) {
-        if self.has_version_4() && self.stores_leader_epochs() {
+        if self.stores_leader_epochs() {
             self.stored_leaders.note_commit(write);
         }
     }
@@ -60,41 +58,18 @@ impl Statements {
         scoping: Scoping,
         may_have_new_leader: bool,
     ) -> Frame {
-        let has_procedure = self.has_version_5();
-        let checks_defaults = has_procedure && scoping == Scoping::CheckAndReset;
-        let stores_leader_epoch = may_have_new_leader && self.stores_leader_epochs();
-        let table = &self.settings.table;
+        let mut begin = Vec::from_iter(scoping.start().map(|start| format!("SELECT {start}")));
 
-        let mut begin = Vec::new();
-        if scoping != Scoping::Reset && !checks_defaults {
-            begin.push(format!("SELECT {}", scoping.start()));
+        let arguments = self.prepare_move(to, timeouts, &mut begin);
+        let checks_defaults = scoping == Scoping::CheckAndReset;
+        begin.push(format!("SELECT {}_start({arguments}, {checks_defaults})", self.settings.table));
+
+        if may_have_new_leader && self.stores_leader_epochs() {
+            begin.push(self.store_lasting_leader_epoch(to));
         }
-
-        if has_procedure {
-            let arguments = self.prepare_move(to, timeouts, &mut begin);
-            let has_function = self.has_version_6();
-            begin.push(if has_function {
-                format!("SELECT {table}_start({arguments}, {checks_defaults})")
-            } else {
-                format!("CALL {table}_open({arguments}, {checks_defaults})")
-            });
-
-            begin.extend(stores_leader_epoch.then(|| self.store_lasting_leader_epoch(to)));
-            // Only sqlx proves that it is direct, and its simple queries keep no snapshot.
-            if (has_function || stores_leader_epoch) && !self.is_direct() {
-                begin.push(RELEASE_SNAPSHOT.to_owned());
-            }
-        } else if self.has_version_4() {
-            let arguments = self.prepare_move(to, timeouts, &mut begin);
-            let leader_epoch = leader_epoch(&to);
-            begin.push(format!(
-                "SELECT {table}_next({arguments}, {stores_leader_epoch}, {leader_epoch})"
-            ));
-            begin.push(FORBID_COMMIT.to_owned());
-        } else {
-            begin.push(self.honor_read_only().to_owned());
-            begin.push(self.move_within(to.grant, &[to], timeouts));
-            begin.push(FORBID_COMMIT.to_owned());
+        // Only sqlx proves that it is direct, and its simple queries keep no snapshot.
+        if !self.is_direct() {
+            begin.push(RELEASE_SNAPSHOT.to_owned());
         }
 
         self.frame(&begin.join("; "), Terms::new(false, Lock::None, timeouts), scoping)
@@ -123,9 +98,8 @@ impl Statements {
 
     /// Stores a leader epoch that also holds for this owner's later offsets.
     fn store_lasting_leader_epoch(&self, to: Move<'_>) -> String {
-        let table = &self.settings.table;
         let resource = quoted(to.grant.resource.as_str());
         let values = format!("{resource}, -{}, {}", to.grant.epoch.get(), leader_epoch(&to));
-        format!("SELECT {table}_set_leader({values})")
+        self.store_leader_epoch(&values)
     }
 }

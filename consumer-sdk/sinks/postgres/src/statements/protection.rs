@@ -18,7 +18,7 @@ use tenure_sdk::sink::SinkError;
 use tokio::time::{sleep, timeout};
 
 use super::Statements;
-use crate::sql::{END_SESSION, MIGRATE};
+use crate::sql::END_SESSION;
 
 /// Returns the server's process if the client itself has started it. A pooler applies these parameters with `SET`.
 pub const SELECT_OWN_PROCESS: &str = "SELECT pg_backend_pid() FROM pg_settings \
@@ -83,12 +83,10 @@ impl Statements {
             return None;
         }
 
-        let set_default = if self.has_version_6() {
-            format!("CALL {}_read_only()", self.settings.table)
-        } else {
-            format!("DO $${}$$", MIGRATE.split("$read_only$").nth(1)?)
-        };
-        Some(format!("{set_default}; END AND CHAIN; RESET default_transaction_read_only; "))
+        let table = &self.settings.table;
+        Some(format!(
+            "CALL {table}_read_only(); END AND CHAIN; RESET default_transaction_read_only; "
+        ))
     }
 
     /// Turns the protection off if `error` shows that a session has failed its proof.

@@ -29,12 +29,6 @@ const RESTORE: &str = "SELECT set_config(name, current_setting('tenure.' || name
 /// Does the same for a session that has its defaults, in a tenth of the time.
 const RESET: &str = "RESET SESSION AUTHORIZATION; RESET ROLE; RESET search_path";
 
-/// Fails unless the session has its defaults. Setting `NULL` returns the default.
-const CHECK_DEFAULTS: &str = "(CASE concat(session_user, current_setting('role'), current_setting('search_path')) \
-    WHEN concat(set_config('session_authorization', NULL, true), set_config('role', NULL, true), \
-    set_config('search_path', NULL, true)) \
-    THEN '0' ELSE 'the pool sets a role or search_path, which Tenure restores from now on' END)::int";
-
 /// Whether a handler of this process has changed its session. Clones share the answer.
 #[derive(Clone, Debug, Default)]
 pub struct Session(Arc<AtomicBool>);
@@ -44,7 +38,7 @@ pub struct Session(Arc<AtomicBool>);
 pub(crate) enum Scoping {
     /// Resets them, because the session is known to have its defaults.
     Reset,
-    /// The same, but its start fails unless the session has them.
+    /// The same, but the call that moves the fence fails unless the session has them.
     CheckAndReset,
     /// Saves and restores them.
     Restore,
@@ -53,14 +47,13 @@ pub(crate) enum Scoping {
 }
 
 impl Scoping {
-    /// Expressions for the start of the transaction; empty if it needs none.
-    pub(super) fn start(self) -> String {
+    /// Expressions for the start of the transaction, if it needs any.
+    pub(super) fn start(self) -> Option<String> {
         match self {
-            Self::Reset => String::new(),
-            Self::CheckAndReset => CHECK_DEFAULTS.into(),
-            Self::Restore => SAVE.into(),
+            Self::Reset | Self::CheckAndReset => None,
+            Self::Restore => Some(SAVE.into()),
             // Another transaction may note a change meanwhile.
-            Self::DetectChange => format!("{SAVE}, {MARK}"),
+            Self::DetectChange => Some(format!("{SAVE}, {MARK}")),
         }
     }
 

@@ -250,3 +250,18 @@ async fn mistakes_of_a_handler_are_not_blamed_on_the_record_and_move_no_offset()
     assert!(matches!(restarted, Err(SinkError::Misconfigured(_))), "{restarted:?}");
     assert_eq!(owner(&sink, &grant("bob", 2)).await.1, at(0));
 }
+
+#[tokio::test]
+async fn file_without_leader_epochs_is_refused_until_it_is_migrated() {
+    let directory = tempfile::tempdir().unwrap();
+    let sink = open(directory.path(), SqliteSettings::default()).await;
+    sink.with_connection(|file| file.execute_batch("DROP TABLE tenure_fence_leader_epoch"))
+        .await
+        .unwrap();
+
+    let error = sink.check_access(&grant("ann", 1)).await.unwrap_err();
+    assert!(error.to_string().contains("`tenure sink sql sqlite`"), "{error}");
+
+    sink.migrate().await.unwrap();
+    sink.check_access(&grant("ann", 1)).await.unwrap();
+}

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use sqlx::{PgPool, PgTransaction};
-use tenure::adapter::Tx;
+use tenure::postgres_sqlx::{PostgresSettings, SqlxSink, Tx};
 use tenure::prelude::*;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -31,7 +31,7 @@ async fn insert_bill(tx: &mut PgTransaction<'_>, order: &Order) -> sqlx::Result<
     Ok(())
 }
 
-async fn bill(order: Message<Order>, tx: &mut Tx<PgPool>) -> Result<()> {
+async fn bill(order: Message<Order>, tx: &mut Tx) -> Result<()> {
     // A violated constraint makes a dead letter. An outage is retried.
     insert_bill(tx, &order).await.map_err(reject)?;
 
@@ -53,7 +53,7 @@ async fn total(
 }
 
 /// The application's routes. Nothing here needs Tenure's versions of axum or `metrics`.
-fn routes(service: &Service<Tx<PgPool>>, pool: PgPool) -> Result<Router> {
+fn routes(service: &Service<Tx>, pool: PgPool) -> Result<Router> {
     let own_metrics = PrometheusBuilder::new().install_recorder()?;
     let tenure_metrics = service.metrics();
     let metrics = async move || own_metrics.render() + &tenure_metrics.render();
@@ -87,7 +87,8 @@ async fn main() -> Result<()> {
     let pool = PgPool::connect(&env::var("DATABASE_URL")?).await?;
     let mut settings = Settings::from_env("billing")?;
     settings.call_deadline.get_or_insert(Duration::from_secs(60));
-    let service = Service::new(settings).schema(SCHEMA).on(&topic, bill).sink(pool.clone());
+    let sink = SqlxSink::over(pool.clone(), PostgresSettings::default()).await?;
+    let service = Service::new(settings).schema(SCHEMA).on(&topic, bill).sink(sink);
 
     let (keep_serving, stopped) = oneshot::channel::<()>();
     let server = axum::serve(TcpListener::bind(address).await?, routes(&service, pool.clone())?);

@@ -24,6 +24,7 @@ const UNNAMED: &[&str] = &[
     "tenure-tests: proptest",
     // Generated code or a macro names them.
     "tenure-proto: tonic-prost",
+    "tenure-adapter: sqlx08",
     "tenure: sqlx08",
     // Its library has another name.
     "tenure-identity: rustls-webpki",

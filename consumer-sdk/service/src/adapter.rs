@@ -26,21 +26,15 @@
 #![doc = include_str!("adapter/example.rs")]
 //! ```
 
-#[cfg(feature = "diesel-async-0_10")]
-mod diesel;
 mod driver;
-mod error;
-mod library;
-#[cfg(feature = "sea-orm-2")]
-mod sea_orm;
-#[cfg(any(feature = "sqlx-0_8", feature = "sqlx-0_9"))]
-mod sqlx;
 mod transaction;
 
+#[cfg(feature = "diesel-async-0_10")]
+#[doc(inline)]
+pub use tenure_adapter::DeadpoolTransaction;
+#[doc(inline)]
+pub use tenure_adapter::{Adapter, ServerError};
 pub use tenure_sdk::sink::{BoxError, ErrorClass};
 
-#[cfg(feature = "diesel-async-0_10")]
-pub use self::diesel::DeadpoolTransaction;
 pub(crate) use self::driver::PoolDriver;
-pub use self::library::{Adapter, ServerError};
 pub use self::transaction::Tx;

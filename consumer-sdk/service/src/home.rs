@@ -19,6 +19,7 @@ use tenure_sdk::sink::{
     Reconnect, SinkError, Verified,
 };
 use tenure_sink_postgres::Runs;
+use tenure_sink_postgres::statements::Watch;
 use tenure_stored::{Change, Tables};
 
 pub(crate) use self::inspection::{Ending, report_unfenced};
@@ -246,20 +247,9 @@ pub trait Home: Send + Sync + Sized + 'static {
         self.query(query)
     }
 
-    /// Returns the script for [`Home::execute_in`] that fails if the last call of a handler has ended the transaction.
-    /// `None` if it cannot have done so unnoticed.
-    fn take_open_check(_transaction: &Self::Tx) -> Option<&'static str> {
+    /// What the statements of a PostgreSQL transaction report to.
+    fn watch(_transaction: &Self::Tx) -> Option<&Watch> {
         None
-    }
-
-    /// Whether that script must also follow the last call, which may have undone earlier ones.
-    fn needs_last_check(_transaction: &Self::Tx) -> bool {
-        false
-    }
-
-    /// Returns an error of the last call that fails its attempt even if the handler has ignored it.
-    fn check_call(_transaction: &Self::Tx) -> Result<(), SinkError> {
-        Ok(())
     }
 
     /// Finds out whether a handler has ended the transaction, which then rolls back. `error` is the text of its failure.
@@ -430,14 +420,16 @@ async fn call_handlers<X: Transaction>(
             route.sharing(entry).note_queue(&entry.record.topic);
         }
         transaction.finish(handled).await?;
-        X::Home::check_call(transaction)?;
+        // Some errors fail the attempt even if the handler has ignored them.
+        X::Home::watch(transaction).map_or(Ok(()), Watch::check)?;
 
         if let Some(restore) = restore {
             X::Home::execute_in(transaction, restore).await?;
         }
     }
 
-    if X::Home::needs_last_check(transaction) {
+    // The last call may have undone earlier ones.
+    if X::Home::watch(transaction).is_some_and(Watch::has_mark) {
         ensure_open(transaction).await?;
     }
     Ok(())
@@ -450,7 +442,7 @@ pub(crate) async fn ensure_open<X: Transaction>(transaction: &mut X) -> Result<(
         return Err(SinkError::transient(NEEDS_OWN));
     }
 
-    match X::Home::take_open_check(transaction) {
+    match X::Home::watch(transaction).and_then(Watch::take_open_check) {
         Some(check) => X::Home::execute_in(transaction, check).await,
         None => Ok(()),
     }

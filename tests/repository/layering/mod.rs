@@ -93,10 +93,16 @@ const LAYERS: &[Layer] = &[
             "serde", "thiserror", "tokio", "tokio-postgres", "tokio-postgres-rustls", "tracing",
         ],
     },
+    // A crate of its own, so that the program does not wait for these libraries in a build of the workspace.
+    Layer {
+        package: "tenure-adapter",
+        ours: &["tenure-sdk", "tenure-sink-postgres"],
+        others: &["bb8", "diesel", "diesel-async", "futures", "parking_lot", "sea-orm", "sqlx", "thiserror", "tokio"],
+    },
     Layer {
         package: "tenure-sink-postgres-sqlx",
-        ours: &["tenure-model", "tenure-sdk", "tenure-sink-postgres"],
-        others: &["futures", "sqlx", "tokio", "tracing"],
+        ours: &["tenure-adapter", "tenure-model", "tenure-sdk", "tenure-sink-postgres"],
+        others: &["futures", "sqlx"],
     },
     Layer {
         package: "tenure-sink-mysql",
@@ -134,14 +140,14 @@ const LAYERS: &[Layer] = &[
     Layer {
         package: "tenure",
         ours: &[
-            "tenure-identity", "tenure-kafka", "tenure-sdk", "tenure-sink-kafka", "tenure-sink-mysql",
+            "tenure-adapter", "tenure-identity", "tenure-kafka", "tenure-sdk", "tenure-sink-kafka", "tenure-sink-mysql",
             "tenure-sink-postgres", "tenure-sink-postgres-sqlx", "tenure-sink-sqlite", "tenure-stored",
         ],
         others: &[
             "anyhow", "axum", "base64", "bytes", "const-fnv1a-hash", "crc32fast", "futures", "hex", "humantime",
             "metrics", "metrics-exporter-prometheus", "murmur2",
             "opentelemetry", "parking_lot", "regex", "serde", "serde_json", "strsim", "thiserror", "tokio", "tracing",
-            "tracing-opentelemetry", "tracing-subscriber", "bb8", "diesel", "diesel-async", "sea-orm", "sqlx",
+            "tracing-opentelemetry", "tracing-subscriber", "sqlx",
         ],
     },
     Layer {

@@ -5,18 +5,15 @@
 
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use tenure_adapter::{Adapter, OpenTransaction, class_of, of_begin, sqlstate};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::rows::text;
 use tenure_sdk::sink::{BoxError, Claim, ErrorClass, Share, SinkError};
 use tenure_sink_postgres::statements::{Rows, Statements, Watch};
-use tenure_sink_postgres::{Driver, PostgresSettings, PostgresSink, PostgresUrl, inspect_refused};
-use tokio::time::timeout;
+use tenure_sink_postgres::{Driver, PostgresSettings, PostgresSink, PostgresUrl};
 
-use super::error::{class_of, is_lost, of_begin, sqlstate};
-use super::library::Adapter;
 use super::transaction::Tx;
 use crate::home::{Pending, Transaction, placeholder};
 use crate::homes::combined::{Combined, postgres_settings};
@@ -24,9 +21,6 @@ use crate::settings::Settings;
 
 /// One registration can wait for a paused owner while other statements continue.
 const OWN_CONNECTIONS: usize = 2;
-
-/// How long a `begin` continues, also after its caller has given up.
-const BEGIN_MAX: Duration = Duration::from_secs(120);
 
 /// Identifies the server, the database, and the schema of Tenure's tables.
 const IDENTITY: &str = "hashtextextended(concat_ws('/', current_database(), current_schema(), \
@@ -66,9 +60,9 @@ impl<A: Adapter> PoolDriver<A> {
             "SELECT (CASE {IDENTITY} WHEN '{expected}' THEN '0' ELSE 'another database' END)::int"
         );
 
-        let mut tx = self.begin(&grant).await?;
-        match tx.run_script(&compare).await {
-            Ok(()) => tx.send_commit().await?,
+        let mut open = self.begin(&grant).await?;
+        match open.run_script(&compare).await {
+            Ok(_) => open.commit().await?,
             Err(SinkError::Rejected(_)) => {
                 return Err(SinkError::Misconfigured(OTHER_DATABASE.into()));
             }
@@ -83,22 +77,11 @@ impl<A: Adapter> PoolDriver<A> {
         Ok(())
     }
 
-    /// Runs the script that follows the handlers.
-    async fn run_last(tx: &mut Tx<A>, text: &str) -> Result<(), SinkError> {
-        let script = async {
-            tx.forget_if_pooled().await?;
-            tx.run_script(text).await
-        };
-        let Err(error) = script.await else { return Ok(()) };
-        Err(inspect_refused::<Self>(tx, error).await)
-    }
-
     fn own(&self) -> &PostgresSink {
         self.own.get().expect("a service connects before it opens its home")
     }
 
-    async fn begin(&self, grant: &Grant) -> Result<Tx<A>, SinkError> {
-        let settings = self.statements().settings();
+    async fn begin(&self, grant: &Grant) -> Result<OpenTransaction<A>, SinkError> {
         let reconnect = self.statements().reconnect();
         let renew = async {
             self.pool.close_idle();
@@ -106,22 +89,11 @@ impl<A: Adapter> PoolDriver<A> {
         };
         reconnect.renew_if_due(renew).await?;
 
-        // Cancelled during its BEGIN, sqlx returns an open transaction to the pool, in which the application's next
-        // writes would be lost. A task finishes the call, and drops the transaction if no caller is left.
         let pool = self.pool.clone();
-        let epoch = grant.epoch;
-        let response_timeout = settings.answer_timeout(&grant.lease);
-        let shared = Arc::clone(reconnect);
-        let task = tokio::spawn(async move {
-            let transaction = timeout(BEGIN_MAX, pool.begin()).await??;
-            Ok::<_, BoxError>(Tx::new(transaction, epoch, response_timeout, shared))
-        });
-
-        let error = match reconnect.first_response(settings.connect_timeout, task).await {
-            Ok(Ok(Ok(tx))) => return Ok(tx),
-            Ok(Ok(Err(error))) => of_begin::<A>(error),
-            Ok(Err(panic)) => SinkError::transient(panic),
-            Err(elapsed) => SinkError::transient(elapsed),
+        let begin = Box::pin(async move { pool.begin().await.map_err(of_begin::<A>) });
+        let error = match OpenTransaction::begin(self.statements(), grant, begin).await {
+            Ok(open) => return Ok(open),
+            Err(error) => error,
         };
         if self.pool.is_exhausted() {
             return Err(reconnect.note_exhaustion());
@@ -168,7 +140,7 @@ impl<A: Adapter> Driver for PoolDriver<A> {
     }
 
     fn keep_claim(tx: &mut Tx<A>, claim: Option<Arc<Claim>>) {
-        tx.claim = claim;
+        tx.open.claim = claim;
     }
 
     fn application_pool_size(&self) -> Option<u16> {
@@ -193,47 +165,21 @@ impl<A: Adapter> Driver for PoolDriver<A> {
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<Tx<A>, SinkError> {
-        let mut tx = Box::pin(self.begin(grant)).await?;
-        let taken_at = Instant::now();
-        tx.forget_if_pooled().await?;
-
-        let protection = self.statements().protection();
-        tx.watch.is_protected = protection.is_some();
-        let script =
-            format!("SET TRANSACTION READ WRITE; {}{text}", protection.unwrap_or_default());
-
-        let begun = tx.run_script(&script).await;
-        if tx.is_stale {
-            self.statements().reconnect().note_loss(taken_at.elapsed());
-        }
-        begun.map(|()| tx).inspect_err(|error| self.statements().note_failed_protection(error))
+        let mut open = Box::pin(self.begin(grant)).await?;
+        open.start_for_handler(self.statements(), text).await?;
+        Ok(Tx { open })
     }
 
     fn watch(tx: &Tx<A>) -> Option<&Watch> {
-        Some(&tx.watch)
+        Some(&tx.open.watch)
     }
 
     async fn execute_in(tx: &mut Tx<A>, text: &str) -> Result<(), SinkError> {
-        tx.run_script(text).await
+        tx.open.run_script(text).await.map(drop)
     }
 
-    async fn commit_with(
-        &self,
-        _grant: &Grant,
-        mut tx: Tx<A>,
-        text: &str,
-    ) -> Result<(), SinkError> {
-        if !tx.watch.is_protected {
-            Self::run_last(&mut tx, text).await?;
-            return tx.send_commit().await.map_err(SinkError::in_doubt);
-        }
-
-        // If the library's own commit failed, it would return a read-only session to the pool. So it only ends an empty
-        // transaction.
-        let script = format!("{text}; COMMIT AND CHAIN");
-        Self::run_last(&mut tx, &script).await.map_err(SinkError::in_doubt)?;
-        drop(tx.send_commit().await);
-        Ok(())
+    async fn commit_with(&self, _grant: &Grant, tx: Tx<A>, text: &str) -> Result<(), SinkError> {
+        tx.open.commit_with(text).await
     }
 
     fn can_chain(_tx: &Tx<A>) -> bool {
@@ -241,9 +187,7 @@ impl<A: Adapter> Driver for PoolDriver<A> {
     }
 
     async fn chain(&self, _grant: &Grant, mut tx: Tx<A>, text: &str) -> Result<Tx<A>, SinkError> {
-        Self::run_last(&mut tx, text).await?;
-
-        tx.watch.restart();
+        tx.open.chain(text).await?;
         Ok(tx)
     }
 
@@ -267,11 +211,10 @@ impl<A: Adapter> Transaction for Tx<A> {
     }
 
     fn check_connection(&mut self) -> Pending<'_, ()> {
-        // An aborted transaction accepts the empty query.
-        Box::pin(async { self.run_script("").await.err().filter(is_lost).map_or(Ok(()), Err) })
+        Box::pin(self.open.check_connection())
     }
 
     fn finish(&mut self, handled: Result<(), BoxError>) -> BoxFuture<'_, Result<(), BoxError>> {
-        Box::pin(std::future::ready(handled.inspect_err(|error| self.note_error(&**error))))
+        Box::pin(std::future::ready(handled.inspect_err(|error| self.open.note_error(&**error))))
     }
 }

@@ -172,16 +172,8 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         Box::pin(set_up::run(self.driver(), None, query))
     }
 
-    fn take_open_check(transaction: &X) -> Option<&'static str> {
-        D::watch(transaction)?.take_open_check()
-    }
-
-    fn needs_last_check(transaction: &X) -> bool {
-        D::watch(transaction).is_some_and(Watch::has_mark)
-    }
-
-    fn check_call(transaction: &X) -> Result<(), SinkError> {
-        D::watch(transaction).map_or(Ok(()), Watch::check)
+    fn watch(transaction: &X) -> Option<&Watch> {
+        D::watch(transaction)
     }
 
     fn ending<'a>(

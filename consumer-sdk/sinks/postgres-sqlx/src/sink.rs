@@ -4,22 +4,22 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection, PgPool, PgTransaction, Row};
+use sqlx::{AssertSqlSafe, PgPool, Row};
+use tenure_adapter::{Adapter, OpenTransaction, class_of, of_call, sqlstate};
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{
     Claim, ErrorClass, FenceRow, FenceStore, FenceTransaction, FenceWriter, Fencing, IdleLimit,
-    Purpose, Recorder, Role, Share, SinkError, StoredLeaderEpoch, Takeover, answer_within,
-    is_timeout,
+    Purpose, Share, SinkError, StoredLeaderEpoch, Takeover, answer_within, is_timeout,
 };
 use tenure_sink_postgres::statements::{
-    Columns, HONOR_READ_ONLY, INSPECT, Rows, SELECT_OWN_PROCESS, Statements, Watch, fence_row,
+    Columns, HONOR_READ_ONLY, INSPECT, Rows, Statements, Watch, fence_row,
 };
-use tenure_sink_postgres::{Driver, PostgresSettings, PostgresUrl, inspect_refused, sql};
+use tenure_sink_postgres::{Driver, PostgresSettings, PostgresUrl};
 
-use crate::error::{class_of, is_closed, is_stale, of_call, of_connect, server_link};
+use crate::error::{classify, is_closed, of_connect};
 use crate::pool::{Origin, SinkPool, forget_certificates};
-use crate::transaction::{SqlxTransaction, decode};
+use crate::transaction::SqlxTransaction;
 
 const READ_COMMITTED: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 
@@ -90,7 +90,8 @@ impl SqlxSink {
     async fn inspect(self) -> Result<Self, SinkError> {
         let inspect = sqlx::raw_sql(INSPECT).fetch_one(&self.pool);
         let row = answer_within(self.settings().connect_timeout, inspect, of_connect).await?;
-        self.statements.inspected(&decode(&row)?)?;
+        let columns = (0..row.len()).map(|at| row.try_get_unchecked(at).map_err(classify));
+        self.statements.inspected(&columns.collect::<Result<Columns, _>>()?)?;
 
         let pool = &self.pool;
         let returns_no_row = |query| async move {
@@ -99,17 +100,8 @@ impl SqlxSink {
                 .await
                 .is_ok_and(|rows| rows.is_empty())
         };
-        Box::pin(self.statements.prove_direct(self.closed_process(), returns_no_row)).await;
+        Box::pin(self.statements.prove_direct(pool.closed_process(), returns_no_row)).await;
         Ok(self)
-    }
-
-    /// As described at [`Statements::prove_direct`].
-    async fn closed_process(&self) -> Option<i32> {
-        let mut connection = self.pool.connect_options().connect().await.ok()?;
-        let rows = sqlx::raw_sql(SELECT_OWN_PROCESS).fetch_all(&mut connection).await;
-
-        connection.close().await.ok()?;
-        rows.ok()?.first()?.try_get(0).ok()
     }
 
     /// The sink's pool. Statements on it are not fenced.
@@ -127,7 +119,7 @@ impl SqlxSink {
     pub async fn migrate(&self) -> Result<(), SinkError> {
         let script = self.statements.migrate();
         let migrated = sqlx::raw_sql(AssertSqlSafe(script)).execute(&self.pool).await;
-        migrated.map(drop).map_err(|error| of_call(error, Epoch::FIRST))
+        migrated.map(drop).map_err(|error| of_call::<PgPool>(error.into(), Epoch::FIRST))
     }
 
     /// Creates a writer for a secondary sink at which the SDK has registered `grant`. See [`FenceWriter::beside`].
@@ -136,49 +128,33 @@ impl SqlxSink {
         FenceWriter::beside(self, grant)
     }
 
-    /// Opens a transaction and runs a call in it. Also for what is one call: a `begin` that was cancelled may leave its
-    /// transaction open on a connection of sqlx's pool.
+    /// Opens a transaction. Also for what is one call: a `begin` that was cancelled may leave its transaction open on a
+    /// connection of sqlx's pool.
     async fn open(
         &self,
         grant: &Grant,
         begin: &'static str,
-        protection: Option<String>,
-        text: String,
-    ) -> Result<(SqlxTransaction, Rows), SinkError> {
-        // READ WRITE comes later: after a failed BEGIN, sqlx returns a connection to a standby to the pool.
-        let transaction = self.begin_on_primary(begin).await?;
-        let taken_at = Instant::now();
+    ) -> Result<OpenTransaction<PgPool>, SinkError> {
+        let mut open = self.begin_on_primary(grant, begin).await?;
+        open.forgets_at_rollback = true;
+
         if let Some(limit) = &self.idle_limit {
             limit.note_use();
         }
-
-        let limit = self.settings().answer_timeout(&grant.lease);
-        let (recorder, reconnect) = (Recorder::new(grant, Role::Also), self.statements.reconnect());
-        let mut open = SqlxTransaction::new(transaction, limit, recorder, Arc::clone(reconnect));
-        open.is_borrowed = self.origin.is_none();
-        open.watch.is_protected = protection.is_some();
-
-        let script =
-            format!("SET TRANSACTION READ WRITE; {}{text}", protection.unwrap_or_default());
-        let rows = open.call(script, grant.epoch).await;
-        let rows = rows.inspect_err(|error| self.statements.note_failed_protection(error));
-        if rows.as_ref().is_err_and(is_stale) {
-            drop(open.call(sql::END_SESSION.to_owned(), grant.epoch).await);
-            reconnect.note_loss(taken_at.elapsed());
-        }
-        Ok((open, rows?))
+        Ok(open)
     }
 
     /// After a failure, tries once more with the current credentials and primary.
     async fn begin_on_primary(
         &self,
+        grant: &Grant,
         statement: &'static str,
-    ) -> Result<PgTransaction<'static>, SinkError> {
+    ) -> Result<OpenTransaction<PgPool>, SinkError> {
         let reconnect = self.statements.reconnect();
-        let begin = || async {
-            let call = Box::pin(self.pool.begin_with(statement));
-            let response = reconnect.first_response(self.settings().connect_timeout, call).await;
-            response.map_err(SinkError::transient)?.map_err(of_connect)
+        let begin = || {
+            let pool = self.pool.clone();
+            let call = async move { pool.begin_with(statement).await.map_err(of_connect) };
+            OpenTransaction::begin(&self.statements, grant, Box::pin(call))
         };
 
         reconnect.renew_if_due(self.renew()).await?;
@@ -217,9 +193,7 @@ impl SqlxSink {
             return origin.renew(&self.pool).await;
         }
 
-        while let Some(idle) = self.pool.try_acquire() {
-            drop(idle.detach());
-        }
+        self.pool.close_idle();
         Ok(())
     }
 
@@ -239,23 +213,6 @@ impl SqlxSink {
     /// Runs calls in a transaction of their own.
     async fn alone(&self, grant: &Grant, text: String) -> Result<Columns, SinkError> {
         Ok(self.run(grant, &text).await?.pop().unwrap_or_default())
-    }
-
-    /// Runs the script that follows the handlers.
-    async fn run_last(
-        &self,
-        grant: &Grant,
-        transaction: &mut SqlxTransaction,
-        text: &str,
-    ) -> Result<(), SinkError> {
-        let script = async {
-            if self.statements.is_pooled() {
-                transaction.forget_statements(grant.epoch).await?;
-            }
-            transaction.call(text.to_owned(), grant.epoch).await
-        };
-        let Err(error) = script.await else { return Ok(()) };
-        Err(inspect_refused::<Self>(transaction, error).await)
     }
 
     fn settings(&self) -> &PostgresSettings {
@@ -279,7 +236,7 @@ impl FenceStore for SqlxSink {
     }
 
     fn classify(&self, error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {
-        class_of(error)
+        class_of::<PgPool>(error)
     }
 
     async fn check_access(&self, grant: &Grant) -> Result<(), SinkError> {
@@ -302,12 +259,9 @@ impl FenceStore for SqlxSink {
     async fn begin(&self, grant: &Grant) -> Result<(SqlxTransaction, Option<FenceRow>), SinkError> {
         let text =
             format!("{}; {}", self.statements.honor_read_only(), self.statements.begin(grant));
-        let (mut transaction, mut rows) =
-            self.open(grant, READ_COMMITTED, self.statements.protection(), text).await?;
-        if self.statements.is_pooled() {
-            transaction.forget_statements(grant.epoch).await?;
-        }
-        Ok((transaction, fence_row(&rows.pop().unwrap_or_default())?))
+        let mut open = self.open(grant, READ_COMMITTED).await?;
+        let row = open.start_for_handler(&self.statements, &text).await?.pop().unwrap_or_default();
+        Ok((SqlxTransaction::new(open, grant), fence_row(&row)?))
     }
 
     async fn commit(
@@ -341,7 +295,7 @@ impl Driver for SqlxSink {
     }
 
     fn keep_claim(transaction: &mut SqlxTransaction, claim: Option<Arc<Claim>>) {
-        transaction.claim = claim;
+        transaction.open.claim = claim;
     }
 
     fn application_pool_size(&self) -> Option<u16> {
@@ -354,8 +308,7 @@ impl Driver for SqlxSink {
     }
 
     fn is_exhausted(&self) -> bool {
-        let is_full = self.pool.size() == self.pool.options().get_max_connections();
-        self.origin.is_none() && is_full && self.pool.num_idle() == 0
+        self.origin.is_none() && self.pool.is_exhausted()
     }
 
     fn has_unsafe_nesting(&self) -> bool {
@@ -364,46 +317,33 @@ impl Driver for SqlxSink {
 
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
         let _claim = self.claim_query().await?;
-        let text = format!("{HONOR_READ_ONLY}; {text}");
-        let (open, rows) = self.open(grant, READ_COMMITTED, None, text).await?;
+        let mut open = self.open(grant, READ_COMMITTED).await?;
+        let rows = open.start(&format!("{HONOR_READ_ONLY}; {text}")).await?;
         open.commit().await?;
         Ok(rows)
     }
 
     async fn begin_with(&self, grant: &Grant, text: &str) -> Result<SqlxTransaction, SinkError> {
-        let (mut transaction, _) =
-            self.open(grant, "BEGIN", self.statements.protection(), text.to_owned()).await?;
-        if self.statements.is_pooled() {
-            transaction.forget_statements(grant.epoch).await?;
-        }
-        Ok(transaction)
+        let mut open = self.open(grant, "BEGIN").await?;
+        open.start_for_handler(&self.statements, text).await?;
+        Ok(SqlxTransaction::new(open, grant))
     }
 
     fn watch(transaction: &SqlxTransaction) -> Option<&Watch> {
-        Some(&transaction.watch)
+        Some(&transaction.open.watch)
     }
 
     async fn execute_in(transaction: &mut SqlxTransaction, text: &str) -> Result<(), SinkError> {
-        // Only the fence's own functions refuse an epoch.
-        transaction.call(text.to_owned(), Epoch::FIRST).await.map(drop)
+        transaction.open.run_script(text).await.map(drop)
     }
 
     async fn commit_with(
         &self,
-        grant: &Grant,
-        mut transaction: SqlxTransaction,
+        _grant: &Grant,
+        transaction: SqlxTransaction,
         text: &str,
     ) -> Result<(), SinkError> {
-        if !transaction.watch.is_protected {
-            self.run_last(grant, &mut transaction, text).await?;
-            return transaction.commit().await.map_err(SinkError::in_doubt);
-        }
-
-        // If sqlx's own commit failed, it would return a read-only session to the pool. So it only ends an empty transaction.
-        let script = format!("{text}; COMMIT AND CHAIN");
-        self.run_last(grant, &mut transaction, &script).await.map_err(SinkError::in_doubt)?;
-        drop(transaction.commit().await);
-        Ok(())
+        transaction.open.commit_with(text).await
     }
 
     fn can_chain(_transaction: &SqlxTransaction) -> bool {
@@ -412,20 +352,19 @@ impl Driver for SqlxSink {
 
     async fn chain(
         &self,
-        grant: &Grant,
+        _grant: &Grant,
         mut transaction: SqlxTransaction,
         text: &str,
     ) -> Result<SqlxTransaction, SinkError> {
-        self.run_last(grant, &mut transaction, text).await?;
-        transaction.restart();
+        transaction.open.chain(text).await?;
         Ok(transaction)
     }
 
     fn class_of(&self, error: &(dyn std::error::Error + 'static)) -> Option<ErrorClass> {
-        class_of(error)
+        class_of::<PgPool>(error)
     }
 
     fn sqlstate<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e str> {
-        Some(server_link(error)?.code())
+        sqlstate::<PgPool>(error)
     }
 }

@@ -28,7 +28,6 @@ use tenure_sdk::sink::{
 use tokio::sync::Semaphore;
 
 use self::calls::Calls;
-pub use self::exposure::inspect_refused;
 pub use self::runs::Runs;
 use self::writes::Writes;
 use crate::driver::Driver;

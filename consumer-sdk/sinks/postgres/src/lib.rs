@@ -61,10 +61,10 @@ mod transaction;
 mod url;
 
 #[cfg(feature = "sdk")]
-pub use combiner::{Combiner, CombinerSettings, Part};
-#[cfg(feature = "sdk")]
 #[doc(hidden)]
-pub use combiner::{Runs, inspect_refused};
+pub use combiner::Runs;
+#[cfg(feature = "sdk")]
+pub use combiner::{Combiner, CombinerSettings, Part};
 #[cfg(feature = "driver")]
 pub use deadpool_postgres;
 #[cfg(feature = "sdk")]

@@ -7,9 +7,7 @@ use tenure_sdk::sink::SinkError;
 use tokio::time::timeout;
 
 use super::Part;
-use super::runner::sqlstate;
 use crate::driver::Driver;
-use crate::sqlstate::{LOCK_NOT_AVAILABLE, QUERY_CANCELED};
 use crate::statements::{CHECK_FENCED, CHECK_OPEN, Watch};
 
 /// The check waits behind any statement of the handler, and must end before a deadlock has formed again.
@@ -64,27 +62,9 @@ async fn is_fence_free(driver: &impl Driver, grant: &Grant) -> bool {
     matches!(holders, Ok(Ok(rows)) if rows.is_empty())
 }
 
-/// Replaces the `error` of a commit's script if a handler has ended the transaction.
-///
-/// sqlx fails the script with the unread error of a dropped statement, and does not send it.
-pub async fn inspect_refused<D: Driver>(
-    transaction: &mut D::Transaction,
-    error: SinkError,
-) -> SinkError {
-    // A `COMMIT` that fails, as at a serialization failure, also leaves no transaction.
-    let is_of_statement = matches!(error, SinkError::Rejected(_) | SinkError::Misconfigured(_))
-        || matches!(sqlstate::<D>(&error), Some(QUERY_CANCELED | LOCK_NOT_AVAILABLE));
-    if !is_of_statement || error.is_ended_by_handler() {
-        return error;
-    }
-
-    let checked = Box::pin(check::<D>(transaction)).await;
-    checked.err().filter(SinkError::is_ended_by_handler).unwrap_or(error)
-}
-
 /// Fails if a handler has ended the transaction, unless its later writes were refused.
 async fn check<D: Driver>(transaction: &mut D::Transaction) -> Result<(), SinkError> {
-    if !D::watch(transaction).is_some_and(|watch| watch.has_raw_access() && !watch.is_protected) {
+    if !D::watch(transaction).is_some_and(Watch::is_exposed) {
         return Ok(());
     }
 

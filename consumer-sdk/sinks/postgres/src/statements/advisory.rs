@@ -33,9 +33,14 @@ impl Statements {
         self.owns_connections.store(true, Ordering::Relaxed);
     }
 
+    /// Whether that has been declared.
+    pub fn owns_connections(&self) -> bool {
+        self.owns_connections.load(Ordering::Relaxed)
+    }
+
     /// Whether each lock of a session is a handler's. Other code may keep one in a session of a pool or a pooler.
     pub(super) fn may_release_locks(&self) -> bool {
-        self.owns_connections.load(Ordering::Relaxed) && !self.reconnect.has_pooler()
+        self.owns_connections() && !self.reconnect.has_pooler()
     }
 }
 

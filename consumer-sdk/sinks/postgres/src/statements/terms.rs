@@ -172,6 +172,11 @@ impl Watch {
         self.has_raw_access.load(Ordering::Relaxed)
     }
 
+    /// Whether a handler may have ended the transaction, and then written without the fence.
+    pub fn is_exposed(&self) -> bool {
+        self.has_raw_access() && !self.is_protected
+    }
+
     /// Notes that the library has left the transaction.
     pub fn note_end(&self) {
         self.has_ended.store(true, Ordering::Relaxed);

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 
+use tenure_sdk::sink::rows::Rows;
 use tenure_sdk::sink::{BoxError, ErrorClass};
 
 /// The pool of a PostgreSQL library. Clones share its connections.
@@ -64,6 +65,15 @@ pub trait Adapter: Clone + Send + Sync + 'static {
         _transaction: &mut Self::Transaction,
     ) -> impl Future<Output = Result<(), BoxError>> + Send {
         async { Ok(()) }
+    }
+
+    /// As [`Adapter::execute`], and returns the rows if the library can. Only a sink without connections of its own reads them.
+    #[doc(hidden)]
+    fn execute_for_rows(
+        transaction: &mut Self::Transaction,
+        script: &str,
+    ) -> impl Future<Output = Result<Rows, BoxError>> + Send {
+        async { Self::execute(transaction, script).await.map(|()| Rows::new()) }
     }
 
     /// For a library on sqlx, the first step of the proof that the pool reaches the server directly.

@@ -5,16 +5,15 @@ macro_rules! adapter {
     ($sqlx:ident, $text:path) => {
         use std::error::Error;
 
-        use futures::future::{BoxFuture, FutureExt};
+        use futures::future::FutureExt;
+        use tenure_sdk::sink::rows::Rows;
         use tenure_sdk::sink::{BoxError, ErrorClass};
         use tenure_sink_postgres::statements::{SELECT_OWN_PROCESS, end_unfenced_session};
         use $sqlx::error::DatabaseError;
-        use $sqlx::postgres::PgDatabaseError;
-        use $sqlx::{Acquire, ConnectOptions, Connection, Executor, Row};
-        use $sqlx::{PgConnection, PgPool, PgTransaction, Postgres};
+        use $sqlx::postgres::{PgDatabaseError, PgRow};
+        use $sqlx::{ConnectOptions, Connection, Executor, PgPool, PgTransaction, Row};
 
-        use crate::adapter::library::{Adapter, ServerError};
-        use crate::adapter::transaction::Tx;
+        use crate::library::{Adapter, ServerError};
 
         impl Adapter for PgPool {
             type Transaction = PgTransaction<'static>;
@@ -35,6 +34,16 @@ macro_rules! adapter {
             ) -> Result<(), BoxError> {
                 transaction.as_mut().execute($text(script)).await?;
                 Ok(())
+            }
+
+            async fn execute_for_rows(
+                transaction: &mut Self::Transaction,
+                script: &str,
+            ) -> Result<Rows, BoxError> {
+                let rows = transaction.as_mut().fetch_all($text(script)).await?;
+                let columns =
+                    |row: &PgRow| (0..row.len()).map(|at| row.try_get_unchecked(at)).collect();
+                Ok(rows.iter().map(columns).collect::<$sqlx::Result<Rows>>()?)
             }
 
             async fn commit(transaction: Self::Transaction) -> Result<(), BoxError> {
@@ -60,8 +69,18 @@ macro_rules! adapter {
                 )
             }
 
+            #[allow(clippy::wildcard_enum_match_arm, reason = "the enum is not exhaustive")]
             fn classify(link: &(dyn Error + 'static)) -> Option<ErrorClass> {
-                ErrorClass::of_sqlx_message(link)
+                use $sqlx::Error::{ColumnDecode, Database, Decode, Encode, RowNotFound};
+
+                ErrorClass::of_sqlx_message(link).or_else(|| match link.downcast_ref()? {
+                    // Its source is the server's error.
+                    Database(_) => None,
+                    Encode(_) | Decode(_) | ColumnDecode { .. } | RowNotFound => {
+                        Some(ErrorClass::Data)
+                    }
+                    _ => Some(ErrorClass::Misconfigured),
+                })
             }
 
             fn is_exhausted(&self) -> bool {
@@ -97,19 +116,6 @@ macro_rules! adapter {
                     // Only this method queues a statement before it first waits.
                     drop(transaction.begin_with(end_unfenced_session()).now_or_never());
                 }
-            }
-        }
-
-        impl<'t> Acquire<'t> for &'t mut Tx<PgPool> {
-            type Database = Postgres;
-            type Connection = &'t mut PgConnection;
-
-            fn acquire(self) -> BoxFuture<'t, $sqlx::Result<Self::Connection>> {
-                Acquire::acquire(&mut **self)
-            }
-
-            fn begin(self) -> BoxFuture<'t, $sqlx::Result<PgTransaction<'t>>> {
-                Acquire::begin(&mut **self)
             }
         }
     };

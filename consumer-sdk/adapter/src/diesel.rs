@@ -16,7 +16,7 @@ use diesel_async::{
 use tenure_sdk::sink::{BoxError, ENDED_BY_HANDLER, ErrorClass};
 use tenure_sink_postgres::statements::CHECK_OPEN;
 
-use super::library::{Adapter, ServerError};
+use crate::library::{Adapter, ServerError};
 
 const IS_HELD: &str = "only the drop takes the connection";
 

@@ -5,8 +5,8 @@ use std::error::Error;
 use diesel::result::Error as DieselError;
 use tenure_sdk::sink::ErrorClass;
 
-use crate::adapter::error::debug_fields;
-use crate::adapter::library::ServerError;
+use crate::error::debug_fields;
+use crate::library::ServerError;
 
 /// The SQLSTATE of each kind that has only one.
 const KINDS: [(&str, &str); 8] = [

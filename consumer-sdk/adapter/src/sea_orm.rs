@@ -8,8 +8,8 @@ use sea_orm::{
 };
 use tenure_sdk::sink::{BoxError, ErrorClass};
 
-use super::error::debug_fields;
-use super::library::{Adapter, ServerError};
+use crate::error::debug_fields;
+use crate::library::{Adapter, ServerError};
 
 /// How the messages of SeaORM start for a failure to get a connection.
 const MESSAGES: [(&str, ErrorClass); 2] = [

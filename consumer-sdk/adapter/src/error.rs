@@ -9,14 +9,15 @@ use tenure_sdk::sink::{BoxError, ErrorClass, SinkError, causes};
 use tenure_sink_postgres::statements::refused_login;
 use tenure_sink_postgres::{Meaning, is_stale_session, refusal};
 
-use super::library::{Adapter, ServerError};
+use crate::library::{Adapter, ServerError};
 
 /// How many distinct SQLSTATEs are kept. PostgreSQL has about 270, and a function can raise any other.
 const CODES_MAX: usize = 4096;
 
 impl ServerError {
     /// The server's error in a chain.
-    pub(crate) fn find<A: Adapter>(error: &(dyn Error + 'static)) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn find<A: Adapter>(error: &(dyn Error + 'static)) -> Option<Self> {
         causes(error).find_map(Self::of_link::<A>)
     }
 
@@ -34,7 +35,8 @@ impl ServerError {
     }
 }
 
-pub(super) fn class_of<A: Adapter>(link: &(dyn Error + 'static)) -> Option<ErrorClass> {
+/// The class of one link of an error chain, if it comes from the library or the server.
+pub fn class_of<A: Adapter>(link: &(dyn Error + 'static)) -> Option<ErrorClass> {
     match ServerError::of_link::<A>(link) {
         Some(error) => Some(error.meaning().into()),
         None => A::classify(link),
@@ -42,7 +44,7 @@ pub(super) fn class_of<A: Adapter>(link: &(dyn Error + 'static)) -> Option<Error
 }
 
 /// The combiner borrows a SQLSTATE, and Diesel only returns it by value. So each one is interned.
-pub(super) fn sqlstate<A: Adapter>(link: &(dyn Error + 'static)) -> Option<&'static str> {
+pub fn sqlstate<A: Adapter>(link: &(dyn Error + 'static)) -> Option<&'static str> {
     static CODES: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
     let code = ServerError::of_link::<A>(link)?.code;
 
@@ -54,7 +56,7 @@ pub(super) fn sqlstate<A: Adapter>(link: &(dyn Error + 'static)) -> Option<&'sta
 }
 
 /// The meaning of an error of Tenure's own statement, for a writer with the epoch `ours`.
-pub(super) fn of_call<A: Adapter>(error: BoxError, ours: Epoch) -> SinkError {
+pub fn of_call<A: Adapter>(error: BoxError, ours: Epoch) -> SinkError {
     let Some(cause) = ServerError::find::<A>(&*error) else { return SinkError::transient(error) };
 
     let refused = refusal(ours, &cause.code, &cause.message, cause.detail.as_deref());
@@ -66,7 +68,7 @@ pub(super) fn of_call<A: Adapter>(error: BoxError, ours: Epoch) -> SinkError {
 }
 
 /// The meaning of a failure to get a connection, which is never the fault of a record.
-pub(super) fn of_begin<A: Adapter>(error: BoxError) -> SinkError {
+pub fn of_begin<A: Adapter>(error: BoxError) -> SinkError {
     let cause = ServerError::find::<A>(&*error);
     let refused = cause.and_then(|cause| refused_login(&cause.code, &cause.message));
     refused.unwrap_or_else(|| SinkError::transient(error))
@@ -75,8 +77,10 @@ pub(super) fn of_begin<A: Adapter>(error: BoxError) -> SinkError {
 /// Whether an error of [`of_call`] shows that the connection no longer works.
 pub(super) fn is_lost(error: &SinkError) -> bool {
     let SinkError::Transient { source, .. } = error else { return false };
-    let cause = source.downcast_ref::<ServerError>();
-    cause.is_none_or(|cause| cause.code.starts_with("08") || cause.code.starts_with("57P"))
+    let Some(cause) = source.downcast_ref::<ServerError>() else { return true };
+
+    // `transaction_timeout` may have ended a statement of the handler, whereas the idle timeout has followed its last one.
+    ["08", "57P", "25P04"].iter().any(|start| cause.code.starts_with(start))
 }
 
 /// The lines after the one that ends with `opening`, in the alternate `Debug` form of an error without a source.

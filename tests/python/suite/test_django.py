@@ -428,7 +428,7 @@ without_brokers = service_of(print)
 )
 def test_command_reports_why_it_cannot_run(arguments, error):
     with pytest.raises(CommandError, match=error):
-        call_command("runconsumer", *arguments)
+        call_command("runtenure", *arguments)
 
 
 @pytest.mark.parametrize("is_async", [False, True])

@@ -113,10 +113,10 @@ class Django(Application):
         return self.python(DJANGO / "manage.py", "makemigrations", "--check", "--dry-run")
 
     def start_survivor(self):
-        return self.python(DJANGO / "manage.py", "runconsumer")
+        return self.python(DJANGO / "manage.py", "runtenure")
 
     def start_victim(self):
-        return self.python(DJANGO / "manage.py", "runconsumer", TENURE_CLIENT_NAME="victim")
+        return self.python(DJANGO / "manage.py", "runtenure", TENURE_CLIENT_NAME="victim")
 
 
 @pytest.fixture

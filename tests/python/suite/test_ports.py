@@ -468,7 +468,7 @@ def django_admin(tmp_path):
     """Runs a command in the project `ported`. A URL of None selects SQLite."""
     shutil.copytree(SUITE / "ported", tmp_path / "ported")
 
-    def run(url, *arguments, code=0, **more):
+    def run(url, *arguments, **more):
         database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "ported.db"}
         if url:
             options = conninfo_to_dict(url)
@@ -483,7 +483,7 @@ def django_admin(tmp_path):
             text=True,
             timeout=TIMEOUT,
         )
-        assert ended.returncode == code, ended.stdout + ended.stderr
+        assert ended.returncode == 0, ended.stdout + ended.stderr
         return ended.stdout + ended.stderr
 
     return run
@@ -536,8 +536,3 @@ def test_migration_passes_for_a_role_that_may_not_create_tables(db, django_admin
 
 def test_migration_passes_on_sqlite(django_admin):
     assert "tenure.0001_outbox... OK" in django_admin(None, "migrate", "tenure")
-
-
-def test_command_is_not_hidden_by_the_runconsumer_of_an_application(django_admin):
-    assert "the old loop" in django_admin(None, "runconsumer")
-    assert "set TENURE_SERVICE" in django_admin(None, "runtenure", code=1)

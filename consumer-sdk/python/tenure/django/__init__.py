@@ -3,8 +3,7 @@
 `Connection` is Django's `BaseDatabaseWrapper`, for the annotation of a handler's `tx`.
 
 `manage.py runtenure [SERVICE]` runs the service at that dotted path, by default the setting
-`TENURE_SERVICE`. `runconsumer` does the same, unless an earlier entry of `INSTALLED_APPS` has a
-command of that name.
+`TENURE_SERVICE`.
 
 On PostgreSQL, foreign keys are checked when the handler returns, so middleware can reject the
 record on `django.db.IntegrityError`. Connections stay open whatever `CONN_MAX_AGE` is, or return to

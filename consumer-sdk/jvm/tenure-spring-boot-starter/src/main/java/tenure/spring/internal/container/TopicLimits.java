@@ -12,10 +12,8 @@ import tenure.OutputRecord;
  * refusal aborts the transaction.
  */
 record TopicLimits(long sizeMaxBytes, boolean needsKey) {
-  /** The table of an earlier release lacks the second column. */
   private static final String QUERY =
-      "SELECT bytes_max, (to_jsonb(t) ->> 'needs_key')::boolean FROM tenure_outbox_topic t WHERE"
-          + " group_name = ? AND topic = ?";
+      "SELECT bytes_max, needs_key FROM tenure_outbox_topic WHERE group_name = ? AND topic = ?";
 
   private static final int RECORD_FRAMING_BYTES = 100;
   private static final int HEADER_FRAMING_BYTES = 10;

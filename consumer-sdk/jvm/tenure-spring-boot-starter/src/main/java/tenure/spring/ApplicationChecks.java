@@ -14,7 +14,6 @@ import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 import org.springframework.kafka.listener.MessageListenerContainer;
 import org.springframework.util.ReflectionUtils;
 import tenure.spring.internal.container.ListenerContainer;
-import tenure.spring.internal.container.ListenerNames;
 import tenure.spring.internal.container.ListenerRegistry;
 import tenure.spring.internal.group.Endpoint;
 import tenure.spring.internal.group.Group;
@@ -39,20 +38,14 @@ final class ApplicationChecks {
 
   /** Takes all listeners on Tenure, and those of their groups that could be formed. */
   void run(List<Endpoint.Description> listeners, List<Group> groups) {
-    var lazy = lazyListenerBeans();
-    lazy.forEach(
-        name ->
-            findings
-                .about("bean " + name)
-                .warn(
-                    "it is lazy, so its listeners are checked and started only once it is used;"
-                        + " annotate it with @Lazy(false) to check them now"));
+    for (var name : lazyListenerBeans()) {
+      findings
+          .about("bean " + name)
+          .warn(
+              "it is lazy, so its listeners are checked and started only once it is used;"
+                  + " annotate it with @Lazy(false) to check them now");
+    }
 
-    ListenerNames.check(
-        properties,
-        ListenerRegistry.of(context).map(ListenerRegistry::listeners).orElse(List.of()),
-        lazy.isEmpty(),
-        findings);
     checkNames(listeners.stream().map(Endpoint.Description::group).distinct().sorted().toList());
 
     if (!listeners.isEmpty()) {
@@ -129,11 +122,9 @@ final class ApplicationChecks {
 
   private void checkRemainingContainers() {
     var stays = "it stays on Spring Kafka, without a fence; to move it, ";
-    for (var listener :
-        ListenerRegistry.of(context).map(ListenerRegistry::listeners).orElse(List.of())) {
-      findings
-          .about("@KafkaListener " + listener.method())
-          .warnIf(!listener.isOnTenure(), stays + "add its group to tenure.listener-groups");
+    for (var subject :
+        ListenerRegistry.of(context).map(ListenerRegistry::remaining).orElse(List.of())) {
+      findings.about(subject).warn(stays + "add its group to tenure.listener-groups");
     }
     for (var name : context.getBeanNamesForType(MessageListenerContainer.class, true, false)) {
       findings.about("container bean " + name).warn(stays + "make it a @KafkaListener");

@@ -9,6 +9,7 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
@@ -39,6 +40,22 @@ public final class TenureAutoConfiguration {
           "Tenure's starter cannot run on Spring Boot "
               + SpringBootVersion.getVersion()
               + "; upgrade to 3.5 or 4");
+    };
+  }
+
+  /** Spring Boot ignores an unknown name in the environment and in system properties. */
+  @Bean
+  static BeanFactoryPostProcessor tenureRemovedPropertyCheck(
+      ConfigurableApplicationContext context) {
+    return beans -> {
+      var binder = Binder.get(context.getEnvironment());
+      if (binder.bind("tenure.transactional-listeners", String[].class).isBound()) {
+        throw new IllegalStateException(
+            "tenure.transactional-listeners no longer exists; remove it, and add @Transactional to"
+                + " each listener that relies on one transaction, such as one that changes entities"
+                + " without saving them; a batch listener with that annotation can lose records"
+                + " under Spring Kafka, so run it only on Tenure");
+      }
     };
   }
 

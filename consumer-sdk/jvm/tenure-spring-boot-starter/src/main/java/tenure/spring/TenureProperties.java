@@ -13,9 +13,6 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param groups settings of single groups, which override those of every service
  * @param listenerGroups the groups whose {@code @KafkaListener} methods Tenure runs, or {@code *}
  * @param publishes the topics to which those methods publish exactly once
- * @param transactionalListeners those of them that run in one transaction on Tenure without being
- *     {@code @Transactional}, each as its ID or as {@code Class.method}; deprecated, because
- *     listeners need no transaction
  * @param autoStartup whether services start with the application
  * @param waitForServers whether the application starts while Kafka or the coordinator is down
  * @param succession whether a service succeeds the Kafka group of its name if that exists
@@ -29,7 +26,6 @@ public record TenureProperties(
     @DefaultValue Map<String, Map<String, String>> groups,
     @DefaultValue List<String> listenerGroups,
     @DefaultValue List<String> publishes,
-    @DefaultValue List<String> transactionalListeners,
     @DefaultValue("true") boolean autoStartup,
     boolean waitForServers,
     @DefaultValue("true") boolean succession,

@@ -30,8 +30,7 @@ record ComparedListener(
 
   enum Form {
     PLAIN,
-    ANNOTATED,
-    SUPPLIED
+    ANNOTATED
   }
 
   enum Intake {

@@ -83,19 +83,8 @@ abstract class Comparison extends World {
   Map<ComparedListener, Result> onTenure(List<ComparedListener> listeners, Class<?>... beans)
       throws Exception {
     var output = name + "_output";
-    var supplied =
-        listeners.stream()
-            .filter(each -> each.form() == ComparedListener.Form.SUPPLIED)
-            .map(ComparedListener::id)
-            .toList();
     var context =
-        run(
-            listeners,
-            beans,
-            output,
-            "tenure.listener-groups=*",
-            "tenure.publishes=" + output,
-            "tenure.transactional-listeners=" + String.join(",", supplied));
+        run(listeners, beans, output, "tenure.listener-groups=*", "tenure.publishes=" + output);
     for (var listener : listeners) {
       await(
           () ->

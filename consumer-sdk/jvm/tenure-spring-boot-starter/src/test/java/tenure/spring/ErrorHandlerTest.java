@@ -15,6 +15,8 @@ import java.util.function.Function;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.kafka.annotation.KafkaListener;
@@ -23,6 +25,7 @@ import org.springframework.kafka.config.ConcurrentKafkaListenerContainerFactory;
 import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 import org.springframework.kafka.core.ProducerFactory;
 import org.springframework.kafka.listener.BackOffHandler;
+import org.springframework.kafka.listener.BatchListenerFailedException;
 import org.springframework.kafka.listener.CommonLoggingErrorHandler;
 import org.springframework.kafka.listener.CommonMixedErrorHandler;
 import org.springframework.kafka.listener.DefaultErrorHandler;
@@ -123,6 +126,41 @@ class ErrorHandlerTest extends World {
     awaitLog("the BackOffHandler of its error handler is not called");
   }
 
+  static class Batches {
+    @Bean
+    static ConcurrentKafkaListenerContainerFactory<Object, Object> recovering() {
+      var factory = KafkaBeans.factory();
+      factory.setCommonErrorHandler(
+          new DefaultErrorHandler(
+              (record, error) -> insert("recovered " + record.value()), new FixedBackOff(0, 0)));
+      return factory;
+    }
+
+    @KafkaListener(topics = NAME, groupId = NAME, containerFactory = "recovering", batch = "true")
+    public void handle(List<String> values) {
+      for (var value : values) {
+        if (value.equals("bad")) {
+          throw new BatchListenerFailedException("bad", values.indexOf(value));
+        }
+        insert(value);
+      }
+    }
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"*", ""})
+  void batchKeepsItsValidRecordsOnTenureAndOnSpringKafka(String groups) throws Exception {
+    createTopics();
+    send("a", "b", "bad", "c");
+
+    refresh(child(KafkaBeans.class, Batches.class), "tenure.listener-groups=" + groups);
+
+    await(World::notes, List.of("a", "b", "c", "recovered bad"));
+    if (!groups.isEmpty()) {
+      awaitCommitted(4);
+    }
+  }
+
   private void sendRecords() throws Exception {
     Servers.createTopic(name + "_output", 1);
     for (var each : cases) {
@@ -138,23 +176,23 @@ class ErrorHandlerTest extends World {
   private ConfigurableApplicationContext startCases(
       Class<?> manager, Function<HandlerCase, Runnable> afterDecision, String... more) {
     var template = KafkaBeans.template();
+    var context = child(KafkaBeans.class, manager);
     KafkaListenerConfigurer listeners =
         registrar ->
             cases.forEach(
                 each ->
                     each.register(
                         registrar,
+                        context.getBeanFactory(),
                         template,
                         name,
                         manager == Jpa.class,
                         afterDecision.apply(each)));
-    var context = child(KafkaBeans.class, manager);
     context.registerBean(ProducerFactory.class, template::getProducerFactory);
     context.registerBean(KafkaListenerConfigurer.class, () -> listeners);
 
     var properties = new ArrayList<>(List.of(more));
     properties.add("tenure.listener-groups=*");
-    properties.add("tenure.transactional-listeners=HandlerCase.one,HandlerCase.batch");
     return refresh(context, properties.toArray(String[]::new));
   }
 

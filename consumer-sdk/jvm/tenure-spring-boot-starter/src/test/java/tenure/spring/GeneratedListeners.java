@@ -28,8 +28,7 @@ class GeneratedListeners extends Comparison {
   private static final int ROUND_COUNT = 2 * ((PROGRAMS.size() + 119) / 120);
 
   /** Its size shares no factor with the numbers of intakes and handlers, so all are combined. */
-  private static final List<Form> FORMS =
-      List.of(Form.PLAIN, Form.ANNOTATED, Form.PLAIN, Form.SUPPLIED);
+  private static final List<Form> FORMS = List.of(Form.PLAIN, Form.ANNOTATED);
 
   /** What the valid records leave, also when Spring Kafka recovers them with their batch. */
   private static final Set<String> OF_NEIGHBORS = Set.of("a", "z", "recovered a", "recovered z");
@@ -122,8 +121,8 @@ class GeneratedListeners extends Comparison {
             && tenure.equals(new Result(1, List.of("a"), List.of(), tenure.stop()));
       }
 
-      // A failure has undone the only transaction of an annotated or supplied listener.
-      var isUndone = listener.form() != Form.PLAIN && hasFailed();
+      // A failure has undone the only transaction of an annotated listener.
+      var isUndone = listener.form() == Form.ANNOTATED && hasFailed();
       Predicate<String> isKept =
           text ->
               !OF_NEIGHBORS.contains(text) && !(isUndone && text.startsWith(ListenerProgram.STEP));
@@ -154,7 +153,6 @@ class GeneratedListeners extends Comparison {
       return switch (listener.form()) {
         case PLAIN -> false;
         case ANNOTATED -> hasFailed() && error.contains("catch that exception outside");
-        case SUPPLIED -> error.contains("remove it from tenure.transactional-listeners");
       };
     }
   }

@@ -14,6 +14,7 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.common.TopicPartition;
+import org.springframework.beans.factory.config.AutowireCapableBeanFactory;
 import org.springframework.kafka.config.KafkaListenerEndpointRegistrar;
 import org.springframework.kafka.config.MethodKafkaListenerEndpoint;
 import org.springframework.kafka.core.KafkaTemplate;
@@ -28,6 +29,7 @@ import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.MessageListenerContainer;
 import org.springframework.kafka.listener.RecordInterceptor;
 import org.springframework.messaging.handler.annotation.support.DefaultMessageHandlerMethodFactory;
+import org.springframework.transaction.annotation.Transactional;
 import org.springframework.util.Assert;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.backoff.FixedBackOff;
@@ -112,6 +114,7 @@ final class HandlerCase {
   /** Runs {@code afterDecision} while the transaction of the last failure is still open. */
   void register(
       KafkaListenerEndpointRegistrar registrar,
+      AutowireCapableBeanFactory beans,
       KafkaTemplate<Object, Object> template,
       String prefix,
       boolean usesJpa,
@@ -125,9 +128,9 @@ final class HandlerCase {
     endpoint.setTopics(prefix + "_" + name);
     // Stopping a container restarts the service of its group.
     endpoint.setGroupId(stops() ? prefix + "_" + name : prefix);
-    endpoint.setBean(this);
+    endpoint.setBean(beans.initializeBean(new Methods(), name));
     endpoint.setMethod(
-        ClassUtils.getMethod(HandlerCase.class, takesBatches ? "batch" : "one", (Class<?>[]) null));
+        ClassUtils.getMethod(Methods.class, takesBatches ? "batch" : "one", (Class<?>[]) null));
     endpoint.setBatchListener(takesBatches);
     endpoint.setMessageHandlerMethodFactory(methods);
 
@@ -141,16 +144,20 @@ final class HandlerCase {
     registrar.registerEndpoint(endpoint, factory);
   }
 
-  public void one(ConsumerRecord<String, String> record) {
-    batch(List.of(record));
-  }
+  class Methods {
+    @Transactional
+    public void one(ConsumerRecord<String, String> record) {
+      batch(List.of(record));
+    }
 
-  public void batch(List<ConsumerRecord<String, String>> records) {
-    for (var record : records) {
-      write(record.value());
-      if (record.value().equals("2") && !isRepaired) {
-        failures.addAndGet(records.size() == 1 ? 1 : 0);
-        fail();
+    @Transactional
+    public void batch(List<ConsumerRecord<String, String>> records) {
+      for (var record : records) {
+        write(record.value());
+        if (record.value().equals("2") && !isRepaired) {
+          failures.addAndGet(records.size() == 1 ? 1 : 0);
+          fail();
+        }
       }
     }
   }

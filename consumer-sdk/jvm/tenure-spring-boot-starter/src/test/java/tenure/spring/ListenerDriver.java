@@ -16,6 +16,8 @@ import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.config.ConcurrentKafkaListenerContainerFactory;
 import org.springframework.kafka.core.DefaultKafkaConsumerFactory;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.annotation.EnableTransactionManagement;
+import org.springframework.transaction.annotation.Transactional;
 import tenure.Decoder;
 import tenure.Message;
 import tenure.RawRecord;
@@ -32,9 +34,19 @@ final class ListenerDriver implements Driver {
   private final boolean isKafkaListener;
   private JdbcTemplate jdbc;
 
+  @EnableTransactionManagement
+  static class Transactions {}
+
   @EnableKafka
-  record KafkaMethod(Worker worker) {
+  static class KafkaMethod {
+    private final Worker worker;
+
+    KafkaMethod(Worker worker) {
+      this.worker = worker;
+    }
+
     @KafkaListener(id = "contract", topics = "#{'${TOPICS}'.split(',')}", groupId = "${GROUP}")
+    @Transactional(rollbackFor = Exception.class)
     void handle(ConsumerRecord<String, Script> record) throws Exception {
       var position =
           new RawRecord(
@@ -80,6 +92,7 @@ final class ListenerDriver implements Driver {
     context.register(TenureAutoConfiguration.class);
     context.registerBean(Worker.class, () -> worker);
     if (worker.hasDatabase()) {
+      context.register(Transactions.class);
       context.registerBean(
           PlatformTransactionManager.class, () -> new JdbcTransactionManager(pool));
     } else {
@@ -93,7 +106,6 @@ final class ListenerDriver implements Driver {
     System.setProperty("tenure.auto-startup", "false");
     if (isKafkaListener) {
       System.setProperty("tenure.listener-groups", group);
-      System.setProperty("tenure.transactional-listeners", "contract");
       context.register(KafkaMethod.class);
     } else {
       context.register(HAS_STEP ? TenureMethodWithStep.class : TenureMethod.class);

@@ -2,7 +2,6 @@ package tenure.spring;
 
 import static tenure.spring.ComparedListener.Form.ANNOTATED;
 import static tenure.spring.ComparedListener.Form.PLAIN;
-import static tenure.spring.ComparedListener.Form.SUPPLIED;
 
 import java.sql.PreparedStatement;
 import java.sql.Statement;
@@ -27,7 +26,6 @@ import tenure.spring.ComparedListener.Intake;
 class ListenerMeaningTest extends Comparison {
   private static final String DECLINED = "rows [a, declined, z], sends []";
   private static final String RECOVERED = "rows [a, recovered body, z], sends []";
-  private static final String PROPERTY = "remove it from tenure.transactional-listeners";
 
   /** The last component has the writes, or the remedy of a stop. */
   private record Case(ComparedListener listener, String onSpringKafka, String onTenure) {}
@@ -187,27 +185,18 @@ class ListenerMeaningTest extends Comparison {
     cases.add(
         new Case(
             new ComparedListener(
-                "suppliedBatch",
-                SUPPLIED,
+                "annotatedBatch",
+                ANNOTATED,
                 Intake.BATCH,
                 Handler.LISTENER,
                 ListenerMeaningTest::failInService),
-            "rows [a, handled], sends []",
+            "rows [handled], sends []",
             "rows [a, handled, z], sends []"));
-    add("suppliedViolation", SUPPLIED, RECOVERED, RECOVERED, app -> app.save("invalid"));
+    add("annotatedViolation", ANNOTATED, RECOVERED, RECOVERED, app -> app.save("invalid"));
     add("annotatedLarge", ANNOTATED, RECOVERED, RECOVERED, app -> app.send("x".repeat(2_000_000)));
   }
 
   private void addOwnFailures() {
-    add(
-        "suppliedService",
-        SUPPLIED,
-        DECLINED,
-        PROPERTY,
-        declining(ListenerMeaningTest::failInService));
-    add("suppliedStatement", SUPPLIED, DECLINED, PROPERTY, declining(app -> app.insert("invalid")));
-    add("suppliedFlush", SUPPLIED, DECLINED, PROPERTY, declining(app -> app.save("invalid")));
-
     var nothing = "rows [a, z], sends []";
     add(
         "annotatedAborted",

@@ -18,7 +18,9 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.Arguments;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.MethodSource;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.context.annotation.Bean;
+import org.springframework.core.env.SystemEnvironmentPropertySource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.kafka.annotation.EnableKafka;
 import org.springframework.kafka.annotation.KafkaListener;
@@ -218,9 +220,24 @@ class RefusalTest extends World {
     "tenure.coordinators=127.0.0.1:1, tenure.coordinators",
     "tenure.service.kafka-bootstrap=127.0.0.1:1, configure Kafka with spring.kafka",
     "spring.kafka.jaas.enabled=true, spring.kafka.jaas",
+    "tenure.transactional-listeners=Plain.handle, add @Transactional",
+    "tenure.transactional-listeners[0]=Plain.handle, add @Transactional",
+    "tenure.transactional-listeners=, add @Transactional",
   })
   void propertyIsRefused(String property, String advice) {
     assertThatThrownBy(() -> refresh(child(Plain.class), property)).hasStackTraceContaining(advice);
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"TENURE_TRANSACTIONALLISTENERS", "TENURE_TRANSACTIONAL_LISTENERS"})
+  void removedPropertyIsRefusedInTheEnvironment(String variable) {
+    var context = child(Plain.class);
+    var variables =
+        new SystemEnvironmentPropertySource(
+            "test-systemEnvironment", Map.of(variable, "Plain.handle"));
+    context.getEnvironment().getPropertySources().addFirst(variables);
+
+    assertThatThrownBy(() -> refresh(context)).hasMessageContaining("add @Transactional");
   }
 
   @Test

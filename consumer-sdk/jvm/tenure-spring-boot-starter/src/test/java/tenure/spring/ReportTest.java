@@ -213,6 +213,7 @@ class ReportTest extends World {
         properties = {
           "security.protocol=SASL_SSL",
           "sasl.mechanism=GSSAPI",
+          "interceptor.classes=Missing",
           "ssl.truststore.location=missing.jks"
         })
     public void seek(String value, Consumer<?, ?> consumer) {}
@@ -233,6 +234,7 @@ class ReportTest extends World {
             "remove the parameter Acknowledgment",
             "is refused: the consumer's sasl.mechanism",
             "cannot read its ssl.truststore.location",
+            "is refused: one of its interceptor.classes cannot be created",
             "must agree on Kafka client properties",
             "idleBetweenPolls",
             "container bean legacy");
@@ -242,14 +244,13 @@ class ReportTest extends World {
   static class Unused extends ContainerRefusalTest.NotTransactional {}
 
   @Test
-  void listenerOfALazyBeanCanBeNamedAndIsReportedWhenItStarts() throws Exception {
+  void listenerOfALazyBeanIsReportedWhenItStarts() throws Exception {
     createTopics();
     send("a");
     var context =
         refresh(
             child(KafkaBeans.class, Unused.class),
             "tenure.listener-groups=*",
-            "tenure.transactional-listeners=Unused.handle",
             "tenure.publishes=" + name + "_output");
     awaitLog("it is lazy");
 
@@ -264,11 +265,7 @@ class ReportTest extends World {
         topics = NAME,
         groupId = NAME,
         autoStartup = "false",
-        properties = {
-          "security.protocol=SSL",
-          "ssl.truststore.location=missing.jks",
-          "interceptor.classes=Missing"
-        })
+        properties = {"security.protocol=SSL", "ssl.truststore.location=missing.jks"})
     void handle(String value) {}
   }
 
@@ -277,7 +274,6 @@ class ReportTest extends World {
     refresh(child(Later.class));
 
     awaitLog("cannot read its ssl.truststore.location");
-    awaitLog("its interceptor.classes do not run");
   }
 
   @ParameterizedTest

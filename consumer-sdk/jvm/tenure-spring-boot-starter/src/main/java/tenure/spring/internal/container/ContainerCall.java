@@ -133,16 +133,9 @@ public final class ContainerCall {
     }
     hasReachedListener |= hasRecords;
 
-    var description = container.description();
     Object result;
     try {
-      result =
-          description.transaction().supplied().contains(method)
-              ? fenced
-                  .orElseThrow()
-                  .supply(
-                      description.name(), container.retries().hadOwnFailure(records), invocation)
-              : invocation.call();
+      result = invocation.call();
       thrown = null;
       hasUndoneBatch = false;
     } catch (Exception error) {
@@ -246,7 +239,7 @@ public final class ContainerCall {
     }
     var ownFailure = transaction.ownFailure();
     if (ownFailure.isPresent()) {
-      throw container.retries().afterOwnFailure(records.get(0), ownFailure.get());
+      throw ownFailure.get();
     }
     if (!container.hasErrorHandler()) {
       container.retries().countUnhandled(records.get(0), Rejections.unwrap(error));

@@ -42,7 +42,6 @@ final class KafkaMethod implements Listener {
   private final ConfigurableApplicationContext context;
   private final ListenerRegistry registry;
   private final MethodKafkaListenerEndpoint<?, ?> endpoint;
-  private final ListenerNames.Entry names;
 
   /** Known once the listener has been described. */
   private volatile FencedTransaction.Separation separation = FencedTransaction.Separation.ALL;
@@ -50,12 +49,10 @@ final class KafkaMethod implements Listener {
   KafkaMethod(
       ConfigurableApplicationContext context,
       ListenerRegistry registry,
-      MethodKafkaListenerEndpoint<?, ?> endpoint,
-      ListenerNames.Entry names) {
+      MethodKafkaListenerEndpoint<?, ?> endpoint) {
     this.context = context;
     this.registry = registry;
     this.endpoint = endpoint;
-    this.names = names;
 
     // The template need not be a bean.
     if (PrivateField.REPLY_TEMPLATE.exists()) {
@@ -153,14 +150,10 @@ final class KafkaMethod implements Listener {
       return ListenerTransaction.UNUSED;
     }
 
-    var isNamed =
-        context.getBean(TenureProperties.class).transactionalListeners().stream()
-            .anyMatch(names::hasName);
-
     var requests = new ArrayList<ListenerTransaction>();
     for (var method : methods) {
       checkMethod(type, method, findings);
-      if (!isNamed && !ListenerTransaction.isAnnotated(context, type, method)) {
+      if (!ListenerTransaction.isAnnotated(context, type, method)) {
         separation = FencedTransaction.Separation.INDEPENDENT;
         findings.warn(ONE_COMMIT);
         requests.add(ListenerTransaction.none(nameOf(endpoint)));
@@ -179,9 +172,7 @@ final class KafkaMethod implements Listener {
     try {
       var transaction =
           ListenerTransaction.required(context, nameOf(endpoint), type, method, findings);
-      if (transaction.isDeclared()) {
-        checkProxy(method);
-      }
+      checkProxy(method);
       return transaction;
     } catch (IllegalArgumentException refusal) {
       if (!takesBatches) {

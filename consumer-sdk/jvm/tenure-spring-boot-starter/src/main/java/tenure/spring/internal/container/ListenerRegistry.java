@@ -1,8 +1,10 @@
 package tenure.spring.internal.container;
 
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
@@ -36,7 +38,9 @@ public final class ListenerRegistry extends KafkaListenerEndpointRegistry {
 
   private final ConfigurableApplicationContext context;
   private final List<String> groups;
-  private final ListenerNames names = new ListenerNames();
+
+  /** The listeners that stay on Spring Kafka, as the report names them, by their IDs. */
+  private final Map<String, String> remaining = new ConcurrentHashMap<>();
 
   /** In the order of their registration, which for retry topics is that of a record's way. */
   private final List<ListenerContainer> containers = new CopyOnWriteArrayList<>();
@@ -93,9 +97,9 @@ public final class ListenerRegistry extends KafkaListenerEndpointRegistry {
     return containers;
   }
 
-  /** Returns all listeners, including those that stay on Spring Kafka. */
-  public List<ListenerNames.Entry> listeners() {
-    return names.entries();
+  /** Names the listeners that stay on Spring Kafka. */
+  public List<String> remaining() {
+    return List.copyOf(remaining.values());
   }
 
   @Override
@@ -119,7 +123,7 @@ public final class ListenerRegistry extends KafkaListenerEndpointRegistry {
   @SuppressWarnings("NullAway") // Spring Kafka returns null for an unknown ID.
   public MessageListenerContainer unregisterListenerContainer(String id) {
     containers.removeIf(each -> id.equals(each.getListenerId()));
-    names.unregister(id);
+    remaining.remove(id);
     return super.unregisterListenerContainer(id);
   }
 
@@ -129,13 +133,14 @@ public final class ListenerRegistry extends KafkaListenerEndpointRegistry {
     // The group is known only once the factory has built the container.
     EndpointHooks.install(endpoint);
     var built = super.createListenerContainer(endpoint, factory);
-    var isOnTenure = isSelected(endpoint, built);
-    var listener = names.register(endpoint, isOnTenure);
-    if (!isOnTenure) {
+    if (!isSelected(endpoint, built)) {
+      // A listener is named once. Spring Kafka registers it before its retry topics.
+      var id = Objects.requireNonNullElse(endpoint.getMainListenerId(), endpoint.getId());
+      remaining.putIfAbsent(id, KafkaMethod.subjectOf(endpoint));
       return built;
     }
 
-    var container = replace(endpoint, listener, built);
+    var container = replace(endpoint, built);
     containers.add(container);
     return container;
   }
@@ -155,7 +160,7 @@ public final class ListenerRegistry extends KafkaListenerEndpointRegistry {
 
   /** Refuses at once, because the caller may start whichever container it gets. */
   private ListenerContainer replace(
-      KafkaListenerEndpoint endpoint, ListenerNames.Entry entry, MessageListenerContainer built) {
+      KafkaListenerEndpoint endpoint, MessageListenerContainer built) {
     var findings = new Findings().about(KafkaMethod.subjectOf(endpoint));
     findings.refuseIf(
         built.getClass() != ConcurrentMessageListenerContainer.class,
@@ -168,8 +173,7 @@ public final class ListenerRegistry extends KafkaListenerEndpointRegistry {
     findings.check(PrivateField.CONSUMER_FACTORY::check);
     findings.throwIfRefused();
 
-    var listener =
-        new KafkaMethod(context, this, (MethodKafkaListenerEndpoint<?, ?>) endpoint, entry);
+    var listener = new KafkaMethod(context, this, (MethodKafkaListenerEndpoint<?, ?>) endpoint);
     var factory = (ConsumerFactory<?, ?>) PrivateField.CONSUMER_FACTORY.require(built);
     return ListenerContainer.replace(context, listener, factory, built);
   }

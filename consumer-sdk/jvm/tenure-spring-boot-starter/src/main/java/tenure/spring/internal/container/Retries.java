@@ -22,7 +22,6 @@ final class Retries {
   private final Map<TopicPartition, ErrorHandler.Counts> counts = new ConcurrentHashMap<>();
   private final Map<TopicPartition, Hold> holds = new ConcurrentHashMap<>();
   private final Map<TopicPartition, Unhandled> unhandled = new ConcurrentHashMap<>();
-  private final Set<TopicPartition> withOwnFailure = ConcurrentHashMap.newKeySet();
 
   /** How often a record has failed in the same way, in a container without an error handler. */
   private record Unhandled(long offset, Class<?> type, int count) {}
@@ -92,20 +91,6 @@ final class Retries {
     unhandled.put(partition, new Unhandled(record.offset(), error.getClass(), count));
   }
 
-  /**
-   * Returns the exception for a failure that Spring Kafka would not have had. The first is retried
-   * at once, because a supplied transaction then flushes earlier, which can show that the failure
-   * is the application's.
-   */
-  RuntimeException afterOwnFailure(ConsumerRecord<?, ?> record, RuntimeException failure) {
-    var isFirst = withOwnFailure.add(Records.partitionOf(record));
-    return isFirst ? new Pause(Duration.ZERO, "the call could not commit") : failure;
-  }
-
-  boolean hadOwnFailure(List<ConsumerRecord<Object, Object>> records) {
-    return withOwnFailure.contains(Records.partitionOf(records.get(0)));
-  }
-
   /** Returns the number of a record's next delivery, from 1. */
   int attempt(ConsumerRecord<?, ?> record) {
     if (handler == null) {
@@ -122,7 +107,6 @@ final class Retries {
       var partition = Records.partitionOf(record);
       counts.remove(partition);
       unhandled.remove(partition);
-      withOwnFailure.remove(partition);
       // The records before a held one commit first.
       holds.computeIfPresent(
           partition, (any, hold) -> hold.offset() > record.offset() ? hold : null);

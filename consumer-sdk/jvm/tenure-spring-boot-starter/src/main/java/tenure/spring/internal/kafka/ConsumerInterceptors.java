@@ -36,13 +36,8 @@ public final class ConsumerInterceptors {
         interceptors.addAll(types.stream().map(type -> create(type, properties)).toList());
       }
     } catch (RuntimeException | LinkageError error) {
-      // Earlier releases have ignored the property, so it must not prevent the start.
-      findings.warn(
-          "its "
-              + name
-              + " do not run, because one cannot be created ("
-              + error
-              + "); correct or remove it");
+      findings.refuse(
+          "one of its " + name + " cannot be created (" + error + "); correct or remove it");
     }
   }
 

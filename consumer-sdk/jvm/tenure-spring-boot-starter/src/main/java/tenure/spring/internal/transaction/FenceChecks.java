@@ -3,7 +3,6 @@ package tenure.spring.internal.transaction;
 import java.lang.reflect.Modifier;
 import java.sql.Connection;
 import java.util.Arrays;
-import java.util.Objects;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
@@ -99,7 +98,6 @@ public final class FenceChecks implements BeanPostProcessor {
         if (!isCommit) {
           fenced.caught.noteRollback(status);
         }
-        fenced.supplied().ifPresent(supplied -> supplied.beforeEnd(status, isCommit));
 
         Consumer<ApplicationTransaction> end =
             isCommit ? ApplicationTransaction::commit : ApplicationTransaction::rollback;
@@ -112,13 +110,7 @@ public final class FenceChecks implements BeanPostProcessor {
               : TransactionDefinition.withDefaults();
       fenced.checkIsolation(definition);
       var outermost = fenced.beginOutermost(manager, definition);
-      if (outermost.isPresent()) {
-        return outermost.get();
-      }
-
-      var joined = (TransactionStatus) Objects.requireNonNull(call.proceed());
-      fenced.supplied().ifPresent(supplied -> supplied.noteJoined(joined));
-      return joined;
+      return outermost.isPresent() ? outermost.get() : call.proceed();
     }
   }
 

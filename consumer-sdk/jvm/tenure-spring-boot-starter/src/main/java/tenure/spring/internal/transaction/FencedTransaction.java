@@ -6,7 +6,6 @@ import java.sql.Savepoint;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
-import java.util.concurrent.Callable;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import org.postgresql.core.BaseConnection;
@@ -96,7 +95,6 @@ public final class FencedTransaction implements Transaction, CallTransaction {
   private @Nullable ApplicationTransaction application;
   private @Nullable RuntimeException failure;
   private @Nullable RuntimeException ownFailure;
-  private @Nullable SuppliedTransaction supplied;
   private Separation separation = Separation.NONE;
   private int markCount;
   private boolean needsSavepoint;
@@ -334,25 +332,6 @@ public final class FencedTransaction implements Transaction, CallTransaction {
             this, start, database.target, joining, contexts, deferred, new SuspensionGuard());
     setApplication(begun);
     return Optional.of(begun.status);
-  }
-
-  /**
-   * Runs {@code work} in a {@link SuppliedTransaction}.
-   *
-   * @param flushesParts whether buffered writes fail where they would under Spring Kafka
-   */
-  public @Nullable Object supply(String name, boolean flushesParts, Callable<@Nullable Object> work)
-      throws Exception {
-    supplied = new SuppliedTransaction(this, database.manager, flushesParts);
-    try {
-      return supplied.run(name, work);
-    } finally {
-      supplied = null;
-    }
-  }
-
-  Optional<SuppliedTransaction> supplied() {
-    return Optional.ofNullable(supplied);
   }
 
   public Mark mark() {

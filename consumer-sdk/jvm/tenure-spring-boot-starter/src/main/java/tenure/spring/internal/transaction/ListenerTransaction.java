@@ -2,7 +2,6 @@ package tenure.spring.internal.transaction;
 
 import java.lang.reflect.Method;
 import java.time.Duration;
-import java.util.HashSet;
 import java.util.Objects;
 import java.util.Set;
 import java.util.stream.Stream;
@@ -27,19 +26,13 @@ import tenure.spring.internal.support.Proxies;
  * @param isDeclared whether it has that annotation
  * @param manager the qualifier of the transaction manager, or empty for the default
  * @param timeoutSeconds the listener's deadline, or not positive for that of the service
- * @param supplied the methods whose transaction Tenure begins in place of that annotation
  */
 public record ListenerTransaction(
-    String name,
-    boolean isDeclared,
-    String manager,
-    int isolation,
-    int timeoutSeconds,
-    Set<Method> supplied) {
+    String name, boolean isDeclared, String manager, int isolation, int timeoutSeconds) {
 
   /** For a listener that writes nothing, and so agrees with every other. */
   public static final ListenerTransaction UNUSED =
-      new ListenerTransaction("", false, "", TransactionDefinition.ISOLATION_DEFAULT, 0, Set.of());
+      new ListenerTransaction("", false, "", TransactionDefinition.ISOLATION_DEFAULT, 0);
 
   /** The longest that {@link Topic#deadline} accepts. */
   private static final Duration DEADLINE_MAX = Duration.ofHours(24);
@@ -67,7 +60,9 @@ public record ListenerTransaction(
       findings.warn(
           "it is not @Transactional, so the transactions that it calls commit only when it returns,"
               + " and a lock or another thread around them sees no commit; annotate it");
-      return undeclared(context, name, Set.of());
+      var timeout = defaultTimeout(context, "");
+      return new ListenerTransaction(
+          name, false, "", TransactionDefinition.ISOLATION_DEFAULT, timeout);
     }
 
     if (attribute.isReadOnly()) {
@@ -77,23 +72,20 @@ public record ListenerTransaction(
     return declared(context, name, method, attribute, JOINING, findings);
   }
 
-  /** For a {@code @KafkaListener}, whose transaction either its annotation or Tenure begins. */
+  /** For a {@code @KafkaListener}, that has the annotation. */
   public static ListenerTransaction required(
       ConfigurableApplicationContext context,
       String name,
       Class<?> type,
       Method method,
       Findings findings) {
-    var attribute = attribute(context, type, method);
-    return attribute == null
-        ? undeclared(context, name, Set.of(method))
-        : declared(context, name, method, attribute, BEGINNING, findings);
+    var attribute = Objects.requireNonNull(attribute(context, type, method));
+    return declared(context, name, method, attribute, BEGINNING, findings);
   }
 
   /** For a {@code @KafkaListener} without a transaction, to which no default timeout applies. */
   public static ListenerTransaction none(String name) {
-    return new ListenerTransaction(
-        name, false, "", TransactionDefinition.ISOLATION_DEFAULT, 0, Set.of());
+    return new ListenerTransaction(name, false, "", TransactionDefinition.ISOLATION_DEFAULT, 0);
   }
 
   public static boolean isAnnotated(
@@ -115,9 +107,7 @@ public record ListenerTransaction(
 
     var hasTimeouts = timeoutSeconds > 0 && other.timeoutSeconds > 0;
     var timeout = hasTimeouts ? Math.max(timeoutSeconds, other.timeoutSeconds) : 0;
-    var methods = new HashSet<>(supplied);
-    methods.addAll(other.supplied);
-    return new ListenerTransaction(name, isDeclared, manager, isolation, timeout, methods);
+    return new ListenerTransaction(name, isDeclared, manager, isolation, timeout);
   }
 
   public TransactionDefinition definition(String group) {
@@ -139,13 +129,6 @@ public record ListenerTransaction(
         .getBeanProvider(TransactionAttributeSource.class)
         .getIfUnique(() -> new AnnotationTransactionAttributeSource(false))
         .getTransactionAttribute(method, type);
-  }
-
-  private static ListenerTransaction undeclared(
-      ConfigurableApplicationContext context, String name, Set<Method> supplied) {
-    var timeout = defaultTimeout(context, "");
-    return new ListenerTransaction(
-        name, false, "", TransactionDefinition.ISOLATION_DEFAULT, timeout, supplied);
   }
 
   private static ListenerTransaction declared(
@@ -176,8 +159,7 @@ public record ListenerTransaction(
     var manager = Objects.requireNonNullElse(attribute.getQualifier(), "");
     var timeout =
         attribute.getTimeout() > 0 ? attribute.getTimeout() : defaultTimeout(context, manager);
-    return new ListenerTransaction(
-        name, true, manager, attribute.getIsolationLevel(), timeout, Set.of());
+    return new ListenerTransaction(name, true, manager, attribute.getIsolationLevel(), timeout);
   }
 
   private static boolean declaresCheckedException(Method method) {

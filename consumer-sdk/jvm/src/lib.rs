@@ -14,6 +14,7 @@ mod wire;
 use anyhow::{Result, bail};
 use tenure::backend::{json_parts, render_metrics};
 use tenure::sdk::repeats;
+use tenure_host::script::{self, Effect};
 
 use crate::wire::{Reader, Writer};
 
@@ -37,7 +38,7 @@ mod operation {
     pub(super) const NOTE_PENDING_CALLBACKS: i32 = 15;
     pub(super) const NOTE_FAILED_CALLBACK: i32 = 16;
     pub(super) const IS_OUTAGE: i32 = 17;
-    pub(super) const NOTE_STATEMENT: i32 = 18;
+    pub(super) const SCAN_SCRIPT: i32 = 18;
     pub(super) const IS_NEW_FAILURE: i32 = 19;
     pub(super) const IS_NEW_TRACEBACK: i32 = 20;
     pub(super) const NOTE_UNFENCED: i32 = 21;
@@ -72,7 +73,7 @@ fn perform(operation: i32, id: i64, request: &mut Reader<'_>, response: &mut Wri
         operation::NOTE_UNFENCED => call::note_unfenced(id, request),
         operation::NOTE_ABSORBED => call::note_absorbed(id, request),
         operation::IS_OUTAGE => response.flag(call::is_outage(request)),
-        operation::NOTE_STATEMENT => tenure_host::note_statement(&request.text()),
+        operation::SCAN_SCRIPT => scan_script(&request.text(), response),
         operation::IS_NEW_FAILURE => {
             let (group, message) = request.pair();
             response.flag(repeats::is_new(&group, &message, &request.text()));
@@ -84,6 +85,17 @@ fn perform(operation: i32, id: i64, request: &mut Reader<'_>, response: &mut Wri
         _ => bail!("unknown operation {operation}"),
     }
     Ok(())
+}
+
+/// Writes nothing if a handler's script keeps its transaction, and otherwise whether it ends with a plain rollback.
+fn scan_script(sql: &str, response: &mut Writer) {
+    tenure_host::note_statement(sql);
+
+    match script::effect(sql) {
+        Effect::Keeps => {}
+        Effect::RollsBack => response.flag(true),
+        Effect::RollsBackAndContinues | Effect::Commits => response.flag(false),
+    }
 }
 
 /// Writes the reason for a rejection, or else the size of the prefix and the payload of an envelope.

@@ -7,7 +7,6 @@ use std::time::Duration;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use tenure::backend::{Decision, Delivery, Entry, Value};
-use tenure::sdk::sink::{Comments, keywords};
 use tenure::sdk::source::Record;
 use tenure_host::{Command, Failure, Reply};
 
@@ -268,20 +267,6 @@ fn decoded(entry: &Entry) -> Option<&Decoded> {
 #[pyfunction]
 pub(crate) fn is_transient(described: Described) -> bool {
     failure(described).is_transient()
-}
-
-/// Takes a statement of a handler.
-#[pyfunction]
-pub(crate) fn note_statement(statement: &Bound<'_, PyAny>) {
-    if let Ok(text) = statement.extract::<&str>() {
-        tenure_host::note_statement(text);
-    }
-}
-
-/// Returns the first word of a PostgreSQL statement after its comments.
-#[pyfunction]
-pub(crate) fn first_keyword(statement: &str) -> &str {
-    keywords(statement, Comments::Postgres).next().unwrap_or_default()
 }
 
 /// Takes the code, detail and routine of each database error.

@@ -10,6 +10,7 @@ mod inbox;
 mod lock;
 mod message;
 mod plan;
+mod script;
 mod settings;
 
 use pyo3::prelude::*;
@@ -87,8 +88,9 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<plan::Plan>()?;
     module.add_class::<settings::Settings>()?;
     module.add_function(wrap_pyfunction!(call::decisive, module)?)?;
-    module.add_function(wrap_pyfunction!(call::note_statement, module)?)?;
-    module.add_function(wrap_pyfunction!(call::first_keyword, module)?)?;
+    module.add_function(wrap_pyfunction!(script::note_statement, module)?)?;
+    module.add_function(wrap_pyfunction!(script::effect_on_transaction, module)?)?;
+    module.add_function(wrap_pyfunction!(script::split_script, module)?)?;
     module.add_function(wrap_pyfunction!(call::is_transient, module)?)?;
     module.add_function(wrap_pyfunction!(publish_sql, module)?)?;
     module.add_function(wrap_pyfunction!(metrics, module)?)?;

@@ -7,19 +7,15 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
-from functools import lru_cache
 from itertools import groupby
 from time import monotonic
 from typing import Any, NamedTuple
 
 from ._errors import Reject, describe
-from ._native import Error, first_keyword
+from ._native import Error, effect_on_transaction
 from ._wires import diagnose, resolve
 
 Parameters = Sequence[Any] | Mapping[str, Any] | None
-
-# The writes after such a statement would commit without the fence.
-ENDS_TRANSACTION = frozenset({"abort", "commit", "end", "rollback"})
 
 # The number of statements that a traceback lists.
 NAMED_MAX = 5
@@ -219,16 +215,11 @@ def queue(
             "queue() takes the psycopg or asyncpg connection of a handler, not "
             f"{type(tx).__name__}: execute the statement instead"
         )
-    if _ends_transaction(attempt.queue.text_of(statement)):
+    if effect_on_transaction(attempt.queue.text_of(statement)) != "keeps":
         raise Error("COMMIT and ROLLBACK cannot be queued: use tx.transaction() to undo writes")
 
     attempt.check()
     attempt.queue.add(Write(statement, _copy(parameters), reject))
-
-
-@lru_cache(maxsize=256)
-def _ends_transaction(statement: str) -> bool:
-    return first_keyword(statement).lower() in ENDS_TRANSACTION
 
 
 def _copy(parameters: Parameters) -> Parameters:

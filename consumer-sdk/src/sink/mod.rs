@@ -13,7 +13,6 @@ mod driver;
 mod error;
 mod fence;
 mod idle;
-mod keywords;
 mod login;
 mod owner;
 mod pooler;
@@ -38,8 +37,6 @@ pub use error::{BoxError, SinkError};
 pub use fence::{Fencing, Role, Standing};
 #[doc(hidden)]
 pub use idle::{IdleLimit, OwnPool};
-#[doc(hidden)]
-pub use keywords::{Comments, keywords};
 pub use login::{LOGIN_FAILED, Login, LoginValues, Secret};
 #[doc(hidden)]
 pub use reconnect::{Reconnect, is_timeout};

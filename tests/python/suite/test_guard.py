@@ -21,10 +21,11 @@ from tenure.testing import Drill
 
 from stacks import ASYNCPG, BILLS, CORE, PSYCOPG, SESSIONS, Stack, resolve
 from test_drivers import drill
-from world import Database, Topic, running
+from world import ROOT, Database, Topic, running
 
 INSERT = "INSERT INTO bills VALUES (1)"
 PSYCOPG2 = SESSIONS[1]
+SCANNER_CASES = ROOT / "consumer-sdk/sinks/postgres/src/script/cases.txt"
 
 Body = Callable[[object, Any], Awaitable[None]]
 
@@ -52,6 +53,10 @@ def pipeline(tx: Any) -> None:
 def composed_script(tx: Any) -> None:
     script = psycopg.sql.SQL("SELECT {}; /* undo */ abort; " + INSERT).format(1)
     psycopg.ClientCursor(tx).execute(script)
+
+
+def comment_with_a_carriage_return(tx: Any) -> None:
+    tx.execute(f"SELECT 1; -- undo\rROLLBACK; {INSERT}")
 
 
 def copy_in_a_script(tx: Any) -> None:
@@ -92,6 +97,7 @@ def script_as_a_keyword(tx: Any) -> None:
     [
         (PSYCOPG, pipeline),
         (PSYCOPG, composed_script),
+        (PSYCOPG, comment_with_a_carriage_return),
         (PSYCOPG, copy_in_a_script),
         (PSYCOPG, commit_without_the_servers_guard),
         (ASYNCPG, prepared_chain),
@@ -153,6 +159,35 @@ def test_words_that_end_no_transaction_are_accepted(db: Database) -> None:
         CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT 1; END; DEALLOCATE ALL; {INSERT}"""
 
     drill(db, PSYCOPG, lambda _, tx: PSYCOPG.sql(tx, script), expect={BILLS: "1"})
+
+
+def effect_on_the_server(db: Database, script: str) -> str:
+    """Returns "Keeps", "Commits" or "RollsBack"."""
+    with psycopg.connect(db.url, autocommit=True) as connection:
+        connection.execute("BEGIN")
+        [(started,)] = connection.execute("SELECT pg_current_xact_id()::text")
+        connection.execute("SAVEPOINT a")
+
+        try:
+            connection.execute(script)
+        except psycopg.errors.ObjectNotInPrerequisiteState as error:
+            assert "prepared transactions are disabled" in str(error)
+            return "Commits"
+
+        status = db.value(f"SELECT pg_xact_status('{started}')")
+        connection.execute("ROLLBACK")
+    return {"in progress": "Keeps", "committed": "Commits", "aborted": "RollsBack"}[status]
+
+
+def test_server_agrees_with_the_cases_of_the_scanner(db: Database) -> None:
+    lines = SCANNER_CASES.read_text(encoding="utf-8").splitlines()
+    cases = [line.split(":", 1) for line in lines if line and not line.startswith("#")]
+    assert cases
+    db.sql("CREATE TABLE t (begin int)")
+
+    for effect, text in cases:
+        script = text.replace("<CR>", "\r").replace("<LF>", "\n")
+        assert effect.removesuffix("AndContinues") == effect_on_the_server(db, script), script
 
 
 def test_invalidated_connection_is_not_replaced_during_the_call(db: Database) -> None:

@@ -240,6 +240,7 @@ def test_log_names_the_record_and_the_statement_and_psycopg_does_not_warn(db, st
         (stacks.ASYNCPG, ["SELECT $1", {"a": 1}], "no named parameters"),
         (stacks.PSYCOPG, [" rollback"], "cannot be queued"),
         (stacks.PSYCOPG, ["-- undo\n/* a /* b */ */ ROLLBACK"], "cannot be queued"),
+        (stacks.PSYCOPG, ["PREPARE TRANSACTION 'a'"], "cannot be queued"),
         (stacks.PSYCOPG, [b"ROLLBACK"], "cannot be queued"),
         (stacks.PSYCOPG, [psycopg.sql.SQL("ROLLBACK")], "cannot be queued"),
         (stacks.PSYCOPG, [psycopg.sql.SQL("/* {} */ ROLLBACK").format(1)], "cannot be queued"),

@@ -12,8 +12,7 @@ from importlib import import_module
 from typing import Any, ClassVar, Literal
 
 from .._errors import Diagnosis, StatementError, causes
-from .._native import Error, decisive
-from .script import effect_on_transaction
+from .._native import Error, decisive, effect_on_transaction
 
 Library = Literal["asyncpg", "psycopg", "psycopg2", "sqlite"]
 Rows = list[list[str | None]]

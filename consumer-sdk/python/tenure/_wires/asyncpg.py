@@ -14,10 +14,9 @@ import asyncpg
 
 from .. import _fork
 from .._errors import Diagnosis
-from .._native import Error
+from .._native import Error, split_script
 from . import CONNECTION_FAILURE, Rows, Wire
 from .asyncpg_protocol import WatchedProtocol
-from .script import split
 
 COPY_ESCAPES = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 
@@ -70,13 +69,13 @@ class AsyncpgWire(Wire):
 
     async def query(self, sql: str) -> Rows:
         rows: Rows = []
-        for part in split(sql):
+        for part, may_return_rows in split_script(sql):
             # An unnamed statement also works behind a pooler.
-            described = part.may_return_rows and await self.raw.prepare(part.sql, name="")
+            described = may_return_rows and await self.raw.prepare(part, name="")
             if described and described.get_attributes():
-                rows += await self._copy(part.sql)
+                rows += await self._copy(part)
             else:
-                await self.raw.execute(part.sql)
+                await self.raw.execute(part)
         return rows
 
     async def execute(self, sql: str) -> Rows:

@@ -12,9 +12,9 @@ from psycopg2 import extensions
 from psycopg2.sql import Composable
 
 from .._errors import Diagnosis
+from .._native import split_script
 from . import Rows
 from .libpq import LibpqWire, connection_failure
-from .script import split
 
 # The methods of a cursor that send statements, with the name of their first parameter if it is SQL.
 EXECUTING = {
@@ -66,8 +66,8 @@ class Psycopg2Wire(LibpqWire):
             extensions.register_type(extensions.new_type(known, "TEXT", _unchanged), cursor)
 
             # psycopg2 returns only the rows of the last statement.
-            for part in split(sql):
-                cursor.execute(part.sql)
+            for part, _ in split_script(sql):
+                cursor.execute(part)
                 if cursor.description:
                     rows += map(list, cursor.fetchall())
         return rows

@@ -1,9 +1,13 @@
 //! Refuses the statements that would commit a handler's rows without their offset. The server has no such setting.
 
+mod keywords;
+
 use sqlx::mysql::MySqlArguments;
 use sqlx::query::Query;
 use sqlx::{Execute, MySql};
-use tenure_sdk::sink::{Comments, SinkError, keywords};
+use tenure_sdk::sink::SinkError;
+
+use self::keywords::keywords;
 
 /// The statements that never commit.
 const TRANSPARENT: [&str; 10] = [
@@ -35,13 +39,13 @@ pub(crate) fn refuse(
         ));
     }
 
-    let first = keywords(sql.as_str(), Comments::Mysql).next().unwrap_or_default();
+    let first = keywords(sql.as_str()).next().unwrap_or_default();
     let is_opaque = !TRANSPARENT.iter().any(|known| first.eq_ignore_ascii_case(known));
     Ok((sqlx::query_with(sql, arguments).persistent(is_persistent), is_opaque))
 }
 
 fn commits(sql: &str) -> bool {
-    let words = keywords(sql, Comments::Mysql);
+    let words = keywords(sql);
     let words: Vec<String> = words.take(4).map(str::to_ascii_uppercase).collect();
 
     match words.first().map_or("", String::as_str) {

@@ -43,6 +43,8 @@ mod pool;
 pub mod queued;
 #[doc(hidden)]
 pub mod read_only;
+#[doc(hidden)]
+pub mod script;
 #[cfg(feature = "sdk")]
 mod settings;
 #[cfg(feature = "driver")]

@@ -18,7 +18,7 @@ use tenure_sdk::grant::Grant;
 pub use tenure_sdk::sink::rows::{Columns, Rows, fence_row};
 use tenure_sdk::sink::rows::{leader_epoch, text};
 use tenure_sdk::sink::{
-    Comments, ErrorClass, FenceRow, LOGIN_FAILED, Reconnect, SinkError, StoredLeaderEpoch, keywords,
+    ErrorClass, FenceRow, LOGIN_FAILED, Reconnect, SinkError, StoredLeaderEpoch,
 };
 
 pub use self::advisory::{RELEASE_LOCKS, note_statement};
@@ -33,6 +33,7 @@ pub(crate) use self::terms::Imposed;
 pub use self::terms::{CHECK_FENCED, CHECK_OPEN, Terms, Watch};
 pub use crate::read_only::HONOR_READ_ONLY;
 use crate::read_only::{HAS_READ_ONLY_DEFAULT, HONOR_ANY_READ_ONLY};
+use crate::script::{self, Effect};
 use crate::settings::PostgresSettings;
 use crate::sql::{self, identifier, quoted};
 use crate::sqlstate::Meaning;
@@ -254,11 +255,7 @@ impl Statements {
 pub fn check_statement(statement: &str) -> Result<(), SinkError> {
     note_statement(statement);
 
-    let is = |word: &str, known: &[&str]| known.iter().any(|it| word.eq_ignore_ascii_case(it));
-    let mut words = keywords(statement, Comments::Postgres).take(3);
-    let is_end =
-        words.next().is_some_and(|first| is(first, &["ROLLBACK", "ABORT", "COMMIT", "END"]));
-    if is_end && !words.any(|word| is(word, &["TO"])) {
+    if script::effect_of_statement(statement) != Effect::Keeps {
         return Err(SinkError::Misconfigured(REFUSED_END.into()));
     }
     Ok(())
@@ -307,26 +304,4 @@ impl From<Meaning> for ErrorClass {
 
 fn is_true(columns: &Columns, at: usize) -> bool {
     text(columns, at) == Some("t")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_statements_that_end_the_transaction_are_refused() {
-        for statement in [
-            "ROLLBACK",
-            " rollback work;",
-            "abort",
-            "COMMIT AND CHAIN",
-            "end;",
-            "-- undo\nROLLBACK /* TO a */",
-        ] {
-            assert!(check_statement(statement).is_err(), "{statement}");
-        }
-        for statement in ["ROLLBACK TO a", "rollback work to savepoint a", "SELECT 'COMMIT'", ""] {
-            check_statement(statement).unwrap();
-        }
-    }
 }

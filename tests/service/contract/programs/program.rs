@@ -56,6 +56,8 @@ pub(crate) enum Action {
     SqlRollbackAndChain,
     /// Two statements in one string.
     SqlRollbackAndWrite,
+    /// The same, after a comment that ends at a carriage return. It is not generated.
+    SqlHiddenRollbackAndWrite,
 
     // Errors of the handler.
     Raise,

@@ -91,6 +91,7 @@ fn statements(dialect: Dialect, action: Action, id: usize, number: usize) -> Vec
         SqlAbort => "/* undo */ ABORT".into(),
         SqlRollbackAndChain => "ROLLBACK AND CHAIN".into(),
         SqlRollbackAndWrite => format!("ROLLBACK; {write}"),
+        SqlHiddenRollbackAndWrite => format!("SELECT 1; -- undo\rROLLBACK; {write}"),
         Commit | Rollback | Close | Raise | Panic | Reject | Defer | Skip => return Vec::new(),
     };
     vec![statement]

@@ -78,8 +78,18 @@ impl Model {
             Duplicate => Flow::Error,
             TimeOut => Flow::Timeout,
             MissingTable | Disconnect => Flow::Outage,
-            DuplicateOrRollback | Commit | Rollback | Close | SqlBegin | SqlBeginReadWrite
-            | SqlCommit | SqlRollback | SqlAbort | SqlRollbackAndChain | SqlRollbackAndWrite
+            DuplicateOrRollback
+            | Commit
+            | Rollback
+            | Close
+            | SqlBegin
+            | SqlBeginReadWrite
+            | SqlCommit
+            | SqlRollback
+            | SqlAbort
+            | SqlRollbackAndChain
+            | SqlRollbackAndWrite
+            | SqlHiddenRollbackAndWrite
             | Panic => return None,
         };
         self.is_aborted = true;

@@ -99,11 +99,7 @@ impl Target {
         }
 
         let is_open = |(number, step): (usize, &Step)| {
-            trace.mark(number) != Mark::NotRun
-                && matches!(
-                    step,
-                    Step::Do(SqlRollbackAndChain | SqlRollbackAndWrite) | Step::In(Unwrapped, _)
-                )
+            trace.mark(number) != Mark::NotRun && self.is_unchecked(step)
         };
         if flatten(steps).into_iter().enumerate().any(is_open) {
             return true;
@@ -155,6 +151,15 @@ impl Target {
         is_cancelled || has_run(&[Disconnect, Abandon]) || (has_second && is_disguised)
     }
 
+    /// Whether statements can follow a rollback within this step, unseen by Tenure.
+    fn is_unchecked(self, step: &Step) -> bool {
+        match step {
+            Step::Do(SqlRollbackAndChain | SqlRollbackAndWrite) => self.driver.language == Rust,
+            Step::In(Unwrapped, _) => true,
+            Step::Do(_) | Step::In(..) => false,
+        }
+    }
+
     /// Whether a Rust handler has ended its transaction on the library's own connection.
     fn ends_unseen(self, steps: &[Step], first: usize, trace: &Trace, is_raw: bool) -> bool {
         numbered(steps, first).any(|(number, step)| match step {
@@ -185,6 +190,7 @@ impl Target {
             Step::Do(
                 TimeOut | SqlBeginReadWrite | SqlAbort | SqlRollbackAndChain | SqlRollbackAndWrite,
             ) => dialect == Postgres,
+            Step::Do(SqlHiddenRollbackAndWrite) => dialect == Postgres && language != Rust,
             Step::Do(Read) => dialect == Mysql,
             Step::Do(DuplicateOrRollback) => dialect == Sqlite,
             Step::Do(Disconnect) => dialect != Sqlite,
@@ -206,11 +212,10 @@ impl Target {
     /// In a shared transaction, these open forms would commit the rows of other programs, which the oracle never excuses.
     fn exposes_other_records(self, step: &Step) -> bool {
         let is_exposing = match step {
-            Step::Do(SqlRollbackAndChain | SqlRollbackAndWrite) | Step::In(Unwrapped, _) => true,
             Step::Do(SqlBegin | SqlBeginReadWrite) => {
                 self.driver.language == Rust && self.driver.dialect != Mysql
             }
-            Step::Do(_) | Step::In(..) => false,
+            Step::Do(_) | Step::In(..) => self.is_unchecked(step),
         };
         is_exposing && self.driver.language != Python && self.driver.shares_transactions()
     }

@@ -10,11 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
-use tenure_sdk::sink::{Comments, Recorder, SinkError, keywords};
+use tenure_sdk::sink::{Recorder, SinkError};
 
 use super::{REFUSED_END, check_statement};
 
 use super::Lock;
+use crate::script::{self, Effect};
 use crate::settings::Timeouts;
 use crate::sqlstate::{LOCK_NOT_AVAILABLE, QUERY_CANCELED, is_conflict};
 
@@ -207,8 +208,7 @@ impl Watch {
     /// As [`check_statement`]. A handler that ignores the refusal of its rollback must not commit what it meant to undo.
     pub fn check_statement(&self, statement: &str) -> Result<(), SinkError> {
         check_statement(statement).inspect_err(|_| {
-            let first = keywords(statement, Comments::Postgres).next().unwrap_or_default();
-            if ["ROLLBACK", "ABORT"].iter().any(|word| first.eq_ignore_ascii_case(word)) {
+            if script::effect_of_statement(statement) != Effect::Commits {
                 self.has_refused_rollback.store(true, Ordering::Relaxed);
             }
         })

@@ -15,7 +15,6 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 import org.postgresql.core.BaseConnection;
 import org.postgresql.core.TransactionState;
@@ -48,15 +47,8 @@ final class Guard {
           "execute",
           "executeQuery",
           "executeUpdate",
-          "executeLargeUpdate");
-
-  /** The server refuses a {@code COMMIT}, so only these words lead out of the transaction. */
-  private static final Pattern ROLLBACK = Pattern.compile("(?i)\\b(rollback(?! to )|abort)\\b");
-
-  /** After this statement, {@link #checkOpen} refuses the next one. */
-  private static final Pattern PLAIN_ROLLBACK =
-      Pattern.compile(
-          "(?i)\\s*(/\\*[^*]*\\*/\\s*)?(rollback|abort)(\\s+(work|transaction))?[\\s;]*");
+          "executeLargeUpdate",
+          "addBatch");
 
   private final BaseConnection physical;
   private final Connection pooled;
@@ -67,7 +59,7 @@ final class Guard {
 
   private volatile @Nullable SQLException lastError;
   private volatile boolean hasEnded;
-  private volatile boolean hasRefusedRollback;
+  private volatile boolean hasRefusedEnd;
   private volatile boolean isUsed;
   private volatile boolean isExposed;
   private volatile boolean hasChangedConnection;
@@ -120,7 +112,7 @@ final class Guard {
               + " it",
           INVALID_TERMINATION);
     }
-    if (hasRefusedRollback
+    if (hasRefusedEnd
         || (physical.getTransactionState() == TransactionState.IDLE && !physical.isClosed())) {
       throw endedByHandler();
     }
@@ -176,7 +168,7 @@ final class Guard {
     if (proxy == guarded && endsTransaction(name, arguments)) {
       // A handler that ignores this error must not commit what it meant to undo.
       if (name.equals("rollback")) {
-        hasRefusedRollback = true;
+        hasRefusedEnd = true;
       }
       throw endedByHandler();
     }
@@ -188,9 +180,9 @@ final class Guard {
       hasChangedConnection = true;
     }
     if (SENDING.contains(name) && arguments.length > 0 && arguments[0] instanceof String sql) {
-      noteStatement(sql);
+      checkScript(sql, name.equals("addBatch"));
     }
-    if (bypassesChecks(name, arguments)) {
+    if (name.equals("unwrap")) {
       isExposed = true;
     }
 
@@ -221,21 +213,25 @@ final class Guard {
     }
   }
 
-  /** Rust warns of session-level advisory locks. Other statements are not worth the native call. */
-  private static void noteStatement(String sql) {
-    if (sql.contains("advisory_lock") || sql.contains("ADVISORY_LOCK")) {
-      Native.call(Native.Operation.NOTE_STATEMENT, 0, new WireWriter().text(sql));
-    }
-  }
+  /** Refuses a script that commits, or after whose rollback a statement could run unchecked. */
+  private void checkScript(String sql, boolean isInBatch) throws SQLException {
+    WireReader ending = Native.call(Native.Operation.SCAN_SCRIPT, 0, new WireWriter().text(sql));
 
-  private static boolean bypassesChecks(String name, Object[] arguments) {
-    boolean isBatch = name.equals("addBatch");
-    if ((isBatch || SENDING.contains(name))
-        && arguments.length > 0
-        && arguments[0] instanceof String sql) {
-      return ROLLBACK.matcher(sql).find() && (isBatch || !PLAIN_ROLLBACK.matcher(sql).matches());
+    // Without this default, a backslash can hide the end of a string from the scanner.
+    if (!physical.getStandardConformingStrings() && sql.contains("\\'")) {
+      isExposed = true;
     }
-    return name.equals("unwrap");
+
+    if (!ending.hasMore()) {
+      return;
+    }
+
+    // After a plain rollback, checkOpen refuses the next statement, unless it is in the same batch.
+    boolean isPlainRollback = ending.flag();
+    if (!isPlainRollback || isInBatch) {
+      hasRefusedEnd = true;
+      throw endedByHandler();
+    }
   }
 
   private static boolean endsTransaction(String name, Object[] arguments) {

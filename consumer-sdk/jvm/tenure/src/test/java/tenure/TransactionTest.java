@@ -8,6 +8,7 @@ import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
 import java.sql.Savepoint;
+import java.sql.Statement;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.FutureTask;
@@ -18,6 +19,8 @@ import org.postgresql.jdbc.PreferQueryMode;
 
 /** A handler's writes commit with the offset, or not at all. */
 class TransactionTest extends Fixture {
+  private static final String INSERT = "INSERT INTO bills VALUES (1)";
+
   @Test
   void handlerCannotEndItsTransaction() throws Exception {
     List<Handler<Long>> endings =
@@ -48,6 +51,71 @@ class TransactionTest extends Fixture {
     failureOf(service((cents, tx) -> execute(tx, "INSERT INTO bills VALUES (1); COMMIT")));
 
     assertEquals("", sql(BILLS));
+  }
+
+  @Test
+  void scriptThatContinuesAfterARollbackIsRefused() throws Exception {
+    assertStoresNothing((cents, tx) -> execute(tx, "ROLLBACK; " + INSERT));
+    assertStoresNothing((cents, tx) -> tx.prepareStatement("-- a\rABORT; " + INSERT).execute());
+  }
+
+  @Test
+  void chainedRollbackIsRefused() throws Exception {
+    assertStoresNothing(
+        (cents, tx) -> {
+          execute(tx, "ROLLBACK AND CHAIN");
+          execute(tx, INSERT + "; COMMIT");
+        });
+  }
+
+  @Test
+  void rollbackInABatchIsRefused() throws Exception {
+    assertStoresNothing(
+        (cents, tx) -> {
+          Statement batch = tx.createStatement();
+          batch.addBatch("ROLLBACK");
+          batch.addBatch(INSERT);
+          batch.executeBatch();
+        });
+  }
+
+  @Test
+  void commitIsRefusedWithoutTheServersGuard() throws Exception {
+    assertStoresNothing(
+        (cents, tx) -> {
+          execute(tx, INSERT + "; SET CONSTRAINTS ALL IMMEDIATE; CLOSE ALL");
+          execute(tx, "END");
+        });
+  }
+
+  @Test
+  void ignoredRefusalFailsTheAttempt() throws Exception {
+    assertStoresNothing(
+        (cents, tx) -> {
+          bill(cents, tx);
+          assertThrows(SQLException.class, () -> execute(tx, "ROLLBACK AND CHAIN"));
+        });
+  }
+
+  @Test
+  void rollbackBehindABackslashOfANonstandardStringIsReported() throws Exception {
+    Service service =
+        service(
+            (cents, tx) -> {
+              execute(tx, "SET standard_conforming_strings = off");
+              execute(tx, "SELECT '\\''; ROLLBACK; " + INSERT);
+            });
+
+    failureOf(service);
+
+    assertContains(Output.linesWith(name), "may have committed outside the fence");
+  }
+
+  @Test
+  void wordsThatEndNoTransactionAreAccepted() {
+    String script = "SAVEPOINT a; " + INSERT + "; ROLLBACK WORK TO a; SELECT '; abort'; " + INSERT;
+
+    drill(1).expect(BILLS, "1").run(service((cents, tx) -> execute(tx, script)));
   }
 
   @Test
@@ -201,6 +269,13 @@ class TransactionTest extends Fixture {
             });
 
     drill(1, -2).expect(BILLS, "1").expect(LETTERS, "what? {fn now()}").run(service);
+  }
+
+  private void assertStoresNothing(Handler<Long> handler) throws SQLException {
+    String report = failureOf(service(handler));
+
+    assertEquals("", sql(BILLS));
+    assertContains(report, "a handler must not end its transaction");
   }
 
   private interface Work {

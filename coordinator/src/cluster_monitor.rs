@@ -19,10 +19,11 @@ use tenure_core::lineage::ClusterId;
 use tenure_model::{FeatureLevel, Index, StateDigest, Timestamp};
 use tenure_proto::raft as form;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::progress::Progress;
 use crate::clock::wall_clock;
+use crate::feature_level::{is_served, next_level};
 use crate::proposer::Proposer;
 use crate::raft::{NodeId, NodeStatus, RaftNode, Room};
 use crate::replica::GroupMachine;
@@ -216,16 +217,19 @@ impl ClusterMonitor {
         }
     }
 
-    /// Raises the level to the highest that every node knows, learners among them.
     async fn raise_level(&self, reports: &Reports) {
         let nodes = self.raft.status().nodes;
-        let supported = nodes.iter().map(|known| reports.get(&known.node).map(|r| r.supported));
-        // One that does not answer may be an old one.
-        let Some(Some(level)) = supported.min() else { return };
+        let ids = |is_voter: bool| -> Vec<NodeId> {
+            nodes
+                .iter()
+                .filter(|known| known.is_voter == is_voter)
+                .map(|known| known.node)
+                .collect()
+        };
+        let supported = reports.iter().map(|(node, report)| (*node, report.supported)).collect();
         let current = self.raft.with_machine(|machine| machine.state().level);
-        if level <= current {
-            return;
-        }
+        let Some(level) = next_level(current, &ids(true), &ids(false), &supported) else { return };
+
         match self.proposer.propose(Command::RaiseFeatureLevel { level }).await {
             Ok(verdict) => {
                 tracing::info!(%level, from = %current, index = %verdict.index, "feature level raised");
@@ -234,13 +238,15 @@ impl ClusterMonitor {
         }
     }
 
-    /// Commits a random cluster ID once the feature level can store it.
+    /// Commits a random cluster ID, unless the cluster has one.
     async fn identify_cluster(&self) {
         let is_due = self.raft.with_machine(|machine| {
             let state = machine.state();
-            state.is_founded && state.level > FeatureLevel::FIRST && state.lineage.is_none()
+            is_served(state) && state.lineage.is_none()
         });
-        if !is_due {
+        // The driver bootstraps a new cluster as soon as its level has risen.
+        let founded = self.raft.until(|state| state.is_founded);
+        if !is_due || timeout(PAUSE_MAX, founded).await.is_err() {
             return;
         }
 

@@ -1,6 +1,6 @@
 //! Carries what the raft leader's machine is told, and what it wants done.
 //!
-//! The task runs on every node and does nothing while another one leads.
+//! The task runs on every node. It does nothing while another one leads, or while the feature level is not served.
 
 mod batching_window;
 
@@ -21,6 +21,7 @@ use tonic::Status;
 use crate::blocking::off_thread;
 use crate::clock::wall_clock;
 use crate::error::CallError;
+use crate::feature_level::is_served;
 use crate::leader::Leader;
 use crate::leader::member_status::Statuses;
 use crate::leader::messages::{Input, Outcome, Output};
@@ -197,6 +198,8 @@ impl Driver {
                 }
                 change = self.changes.recv() => match change {
                     Err(broadcast::error::RecvError::Closed) => break,
+                    // This node may lead, and have just raised the feature level.
+                    _ if !leads => self.follow_leadership(),
                     change => self.step(Some(input_of(change.ok())), vec![]),
                 },
                 Some((term, input)) = self.work.next() => {
@@ -237,7 +240,9 @@ impl Driver {
             tracing::info!(term = %leader.term, "this node leads no more");
             self.end_term(&not_leader(&leadership));
         }
-        if leadership.is_me && self.leader.is_none() {
+
+        let may_serve = || self.parts.raft.with_machine(|machine| is_served(machine.state()));
+        if leadership.is_me && self.leader.is_none() && may_serve() {
             tracing::info!(term = %leadership.term, "this node is the raft leader");
             let Parts { raft, clock, settings, node_address, .. } = &self.parts;
             let begin = |machine: &GroupMachine| {

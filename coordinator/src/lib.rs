@@ -12,6 +12,7 @@ pub mod codec;
 mod driver;
 #[doc(hidden)]
 pub mod error;
+mod feature_level;
 #[cfg(test)]
 mod fuzz;
 mod grpc;
@@ -19,13 +20,13 @@ mod grpc;
 pub mod health;
 #[doc(hidden)]
 pub mod leader;
-mod legacy;
 pub mod migration;
 mod naming;
 mod net;
 mod node;
 #[doc(hidden)]
 pub mod node_problems;
+mod old_directory;
 mod proposer;
 #[doc(hidden)]
 pub mod raft;

@@ -336,6 +336,5 @@ pub(crate) fn raft_settings(
 
 pub(crate) fn refuse_legacy_directory(settings: &NodeSettings) -> Result<(), OpenError> {
     let folder = settings.data_dir.clone();
-    crate::legacy::directory::refuse(&folder)
-        .map_err(|source| OpenError::Storage { folder, source })
+    crate::old_directory::refuse(&folder).map_err(|source| OpenError::Storage { folder, source })
 }

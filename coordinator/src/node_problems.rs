@@ -4,7 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use tenure_core::level::OLDEST_SERVED;
 use tenure_proto::v1::{ClusterNode, ClusterStatusResponse, Disk, NodeHealth, NodeProblem};
+
+use crate::feature_level::REMEDY;
 
 /// How long a node may lack an entry, or wait for its disk.
 const STALLED_AFTER_MS: u64 = 5_000;
@@ -114,6 +117,17 @@ impl Findings<'_> {
     fn check_report(&mut self, node: &ClusterNode) {
         let id = node.node;
 
+        if let Some(level) = node.supported_level.filter(|level| *level < OLDEST_SERVED.0) {
+            self.add(
+                "version_too_old",
+                id,
+                format!(
+                    "node {id} supports feature level {level}, and a Raft leader of this version serves no requests below \
+                     level {OLDEST_SERVED}"
+                ),
+                REMEDY,
+            );
+        }
         if matches!(node.disk(), Disk::Reserve | Disk::Full) {
             self.add(
                 "disk_full",

@@ -240,12 +240,10 @@ impl NodeSettings {
     ///
     /// [`NodeSettingsError::Unreadable`] with the place.
     pub fn from_toml(text: &str) -> Result<Self, NodeSettingsError> {
-        let translated = crate::legacy::settings::translate(text);
-        let settings = match translated.map_err(NodeSettingsError::Unreadable)? {
-            Some(table) => table.try_into(),
-            None => toml::from_str(text),
-        };
-        settings.map_err(|error| NodeSettingsError::Unreadable(error.to_string()))
+        toml::from_str(text).map_err(|error| {
+            let removed = removed_table(text).map(|table| format!("[{table}] {REMOVED_TABLE}"));
+            NodeSettingsError::Unreadable(removed.unwrap_or_else(|| error.to_string()))
+        })
     }
 
     /// Checks the settings against each other.
@@ -480,6 +478,15 @@ pub(crate) fn is_address(text: &str) -> bool {
     })
 }
 
+const REMOVED_TABLE: &str = "was removed: move its keys to [cluster_settings], where settle_* is rebalance_delay_*, \
+                             hold_* is backoff_*, and not_advancing_ms is stalled_after_ms";
+
+/// The first table of release 0.1.0 in a settings file.
+fn removed_table(text: &str) -> Option<&'static str> {
+    let file: toml::Table = text.parse().ok()?;
+    ["lease", "deadlines"].into_iter().find(|table| file.contains_key(*table))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -511,6 +518,17 @@ mod tests {
         assert!(error.contains("unknown field `nodes`"), "{error}");
         let error = NodeSettings::from_toml("[cluster_settings]\nttl = 5").unwrap_err().to_string();
         assert!(error.contains("there is no cluster setting ttl"), "{error}");
+    }
+
+    #[test]
+    fn removed_tables_are_refused_with_their_replacement() {
+        for (text, table) in
+            [("[lease]\nttl_ms = 9000", "lease"), ("deadlines.hold_ms = 7", "deadlines")]
+        {
+            let error = NodeSettings::from_toml(text).unwrap_err().to_string();
+            let remedy = format!("[{table}] was removed: move its keys to [cluster_settings]");
+            assert!(error.contains(&remedy), "{error}");
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 mod bad_input;
 mod cluster_nodes;
 mod common;
+mod feature_level;
 mod leases;
 mod single_node;
 mod three_nodes;

@@ -227,14 +227,12 @@ fn recovered_member_and_static_successor_get_their_share() {
 }
 
 #[test]
-fn members_and_nodes_of_0_1_5_take_no_part() {
-    for twist in [Twist::OldVictim, Twist::OldNodes] {
-        busy(Kind::Host, twist, 50, |facts| {
-            facts.findings.is_empty()
-                && facts.move_count == 0
-                && says(facts, "its owner gets no second opinion")
-        });
-    }
+fn member_without_second_opinions_takes_no_part() {
+    busy(Kind::Host, Twist::OldVictim, 50, |facts| {
+        facts.findings.is_empty()
+            && facts.move_count == 0
+            && says(facts, "its owner gets no second opinion")
+    });
 }
 
 #[test]

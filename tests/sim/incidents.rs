@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tenure_core::level::NEWEST;
 use tenure_harness::tier;
-use tenure_model::FeatureLevel;
 use tenure_sim::incident::{Connections, Handler, Incident, Intent, Load};
 
 /// The number of checks in the simulator, each of which applies within this many seeds.
@@ -16,7 +14,7 @@ fn verdict_of_each_incident_is_true() {
     let count = tier::seed_count(2_000);
     let (mut applied, mut failures) = (BTreeSet::new(), Vec::new());
     for position in 0..count as u64 {
-        match Incident::draw(tier::seed().wrapping_add(position)).play(NEWEST) {
+        match Incident::draw(tier::seed().wrapping_add(position)).play() {
             Ok(checks) => applied.extend(checks),
             Err(failure) => failures.push(failure),
         }
@@ -31,13 +29,13 @@ fn verdict_of_each_incident_is_true() {
 #[test]
 fn crashing_record_is_quarantined_in_time_although_connections_break() {
     for seed in [21_431, 25_049, 261_165_470, 261_164_488] {
-        let checks = Incident::draw(seed).play(NEWEST).unwrap();
+        let checks = Incident::draw(seed).play().unwrap();
         assert!(checks.contains(&"crashing record is quarantined"), "seed {seed}: {checks:?}");
     }
 }
 
 #[test]
-fn survivors_are_blamed_only_below_feature_level_4() {
+fn survivors_are_blamed_only_without_rejoins() {
     let incident = Incident {
         seed: 1,
         load: Load::KeepingUp,
@@ -51,7 +49,7 @@ fn survivors_are_blamed_only_below_feature_level_4() {
         intent: Intent::Nothing,
     };
 
-    let failure = incident.play(FeatureLevel(3)).unwrap_err();
+    let failure = incident.play_without_rejoins().unwrap_err();
     assert!(failure.contains("crash-loop"), "{failure}");
-    assert!(incident.play(NEWEST).unwrap().contains(&"survivors are not blamed"));
+    assert!(incident.play().unwrap().contains(&"survivors are not blamed"));
 }

@@ -95,16 +95,7 @@ impl Cluster {
     }
 
     /// Reads all pages. The revision is that of the first page, so a watch from there misses no change.
-    pub(crate) async fn query(&self, query: v1::QueryGroupRequest) -> Result<Group, Failure> {
-        match self.query_pages(query.clone()).await {
-            Err(failure) if failure.has_code(ErrorCode::Unsupported) => {
-                self.query_old_node(&query).await
-            }
-            result => result,
-        }
-    }
-
-    async fn query_pages(&self, mut query: v1::QueryGroupRequest) -> Result<Group, Failure> {
+    pub(crate) async fn query(&self, mut query: v1::QueryGroupRequest) -> Result<Group, Failure> {
         let mut page = self.read(Ownership::query_group, query.clone()).await?;
         let mut group =
             Group { revision: page.revision, ..page.overview.take().unwrap_or_default() };
@@ -117,14 +108,6 @@ impl Cluster {
             query = v1::QueryGroupRequest { overview: false, from: page.next, ..query };
             page = self.read(Ownership::query_group, query.clone()).await?;
         }
-    }
-
-    /// Nodes of release 0.1 return only whole groups.
-    async fn query_old_node(&self, query: &v1::QueryGroupRequest) -> Result<Group, Failure> {
-        let request = v1::DescribeGroupRequest { group: query.group.clone() };
-        let mut group = self.read(Ownership::describe_group, request).await?;
-        group.partitions.retain(|info| is_selected(query, info));
-        Ok(group)
     }
 
     /// Adds similar names to an `UNKNOWN_MEMBER` failure.
@@ -142,15 +125,6 @@ impl Cluster {
             result => result,
         }
     }
-}
-
-fn is_selected(query: &v1::QueryGroupRequest, info: &v1::PartitionInfo) -> bool {
-    let Some(partition) = &info.partition else { return false };
-    query.limit > 0
-        && ["", &info.topic, &partition.topic_id].contains(&query.topic.as_str())
-        && query.index.is_none_or(|index| index == partition.index)
-        && ["", &info.member, &info.target_member].contains(&query.member.as_str())
-        && (!query.only_problems || info.diagnosis.is_some() || info.error.is_none())
 }
 
 fn split_partition(name: &str) -> Option<(&str, u32)> {

@@ -204,10 +204,6 @@ fn group_verdict(group: &v1::GroupSummary) -> Option<String> {
     match &group.diagnosis {
         Some(found) => Some(format!("{}\nnext: {}", shown(&found.cause), shown(&found.next))),
         None if group.health() == v1::Health::Healthy => None,
-        // A node of an earlier release gives no verdict.
-        None if group.members == 0 && group.unowned + group.paused > 0 => {
-            Some(format!("the group has no members\nnext: `tenure why {}`", group.group))
-        }
         None => group.not_advancing.is_none().then(|| UNKNOWN.to_owned()),
     }
 }

@@ -20,14 +20,12 @@ pub(crate) const fn preview(would_keep: Option<bool>, has_database: bool) -> &'s
         Some(false) if !has_database => {
             "the record would not be kept: a service without a database needs TENURE_DEAD_LETTER_TOPIC for that"
         }
-        Some(false) => {
-            "the record would not be kept: that needs a service with dead letters, and members and nodes newer than 0.1.5"
-        }
+        Some(false) => "the record would not be kept: that needs a service with dead letters",
         None if !has_database => {
             "the record may not be kept: Kafka must be able to deliver it, and its next owner needs a dead-letter topic whose max.message.bytes admits it"
         }
         None => {
-            "the record may not be kept: Kafka must be able to deliver it, and its next owner must be a service with dead letters that is newer than 0.1.5"
+            "the record may not be kept: Kafka must be able to deliver it, and its next owner must be a service with dead letters"
         }
     }
 }

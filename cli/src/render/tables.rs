@@ -75,7 +75,6 @@ pub(crate) fn urgency(info: &v1::PartitionInfo) -> impl Ord + use<> {
     (is_fine, Reverse(info.lag.map_or(0, |lag| lag.records)))
 }
 
-/// Null from a node of an earlier release.
 fn health_json(health: v1::Health) -> Value {
     match health {
         v1::Health::Unspecified => Value::Null,

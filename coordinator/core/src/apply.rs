@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use tenure_model::GroupId;
 
-use crate::level::Rule;
 use crate::{Applied, Command, Context, Event, State};
 
 /// In a debug build the invariants of groups up to this size are checked after every command; a release build, and
@@ -22,7 +21,7 @@ impl State {
     /// changed.
     pub fn apply(&mut self, context: Context, command: &Command) -> Applied {
         self.follow_context(context);
-        match self.decide(context, command) {
+        match self.decide_at_level(context, command) {
             Ok((reply, mut events)) => {
                 let touched = self.touched_resources(&events);
                 self.evolve_all(&events);
@@ -59,7 +58,7 @@ impl State {
         // Entries that Raft itself appends carry no time.
         let was_ahead =
             (1..self.now.0.saturating_sub(CLOCK_SKEW_MS)).contains(&context.proposed_at.0);
-        if context.proposed_at > self.now || (was_ahead && self.follows(Rule::ClockCorrection)) {
+        if context.proposed_at > self.now || (was_ahead && !self.old_clock_never_goes_back()) {
             self.now = context.proposed_at;
         }
         self.time = self.time.max(context.time);
@@ -68,6 +67,7 @@ impl State {
     pub(crate) fn evolve_all(&mut self, events: &[Event]) {
         for event in events {
             self.evolve(event);
+            self.clear_later_fields(event);
         }
     }
 

@@ -21,7 +21,6 @@ use tenure_model::{Epoch, GroupId, GroupSettings, Home, MemberId, Partition, Top
 use crate::command::ReleaseReason;
 use crate::event::FreeCause;
 use crate::intent::{IntentId, Scope};
-use crate::level::Rule;
 use crate::state::{Group, Member, Ownership, PartitionState};
 use crate::{Event, State};
 
@@ -90,7 +89,7 @@ impl Group {
         let is_able = |member: &Member| {
             member.subscribes_to(&topic.name)
                 && member.absence.is_none()
-                && !(member.draining || member.runs_at_once || member.is_legacy())
+                && !(member.draining || member.runs_at_once || member.has_no_secret())
                 && topic.frozen_by.is_none()
         };
 
@@ -103,18 +102,8 @@ impl Group {
 }
 
 impl State {
-    /// Whether members may continue without the coordinator and announce their shutdown.
-    #[must_use]
-    pub fn supports_continuity(&self) -> bool {
-        self.follows(Rule::Continuity)
-    }
-
     /// Marks every partition that a continuing member may have been granted since the backup.
     pub(crate) fn mark_all_former_owners(&mut self) {
-        if !self.supports_continuity() {
-            return;
-        }
-
         for group in self.groups.values_mut().filter(|group| fences_everything(&group.settings)) {
             let group = Arc::make_mut(group);
             let has_records = |partition: &Partition| {

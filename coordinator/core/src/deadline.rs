@@ -6,6 +6,8 @@
 //! To add one: a variant of [`Deadline`], the last one, the state that it follows from, its length, and what happens at
 //! its end, all in this file.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use tenure_model::{ClusterSettings, ClusterTime, GroupId, MemberId, Partition, Takeover};
 
@@ -23,7 +25,7 @@ use crate::{Event, Reply, State};
 const ENDED_AT_ONCE_MAX: usize = 1_000;
 
 /// Longest back-off after a failure that is not the handler's, so that work resumes soon after an outage.
-const OUTAGE_BACKOFF_MS_MAX: u64 = 5_000;
+pub(crate) const OUTAGE_BACKOFF_MS_MAX: u64 = 5_000;
 
 /// One deadline of a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -122,8 +124,8 @@ impl Deadlines {
 pub(crate) struct Timing<'a> {
     pub(crate) now: ClusterTime,
     pub(crate) settings: &'a ClusterSettings,
-    /// Whether [`OUTAGE_BACKOFF_MS_MAX`] applies.
-    pub(crate) caps_outage_backoff: bool,
+    /// The longest back-off after a failure that is not the handler's, unless `backoff_ms` is longer.
+    pub(crate) outage_backoff_ms_max: u64,
 }
 
 impl PartitionState {
@@ -195,8 +197,8 @@ impl Group {
                 let length_ms =
                     settings.backoff_ms.saturating_mul(factor).min(settings.backoff_max_ms);
                 let fault = failed.and_then(|failed| failed.last.fault);
-                if timing.caps_outage_backoff && !matches!(fault, Some(Fault::Handler { .. })) {
-                    return length_ms.min(OUTAGE_BACKOFF_MS_MAX.max(settings.backoff_ms));
+                if !matches!(fault, Some(Fault::Handler { .. })) {
+                    return length_ms.min(timing.outage_backoff_ms_max.max(settings.backoff_ms));
                 }
                 length_ms
             }
@@ -277,6 +279,21 @@ impl Group {
 }
 
 impl State {
+    /// Starts every deadline at its full duration, for a migrated state: release 0.1.0 did not store deadlines.
+    pub fn start_deadlines(&mut self) {
+        let outage_backoff_ms_max = OUTAGE_BACKOFF_MS_MAX;
+        let timing = Timing { now: self.time, settings: &self.settings, outage_backoff_ms_max };
+        for group in self.groups.values_mut().map(Arc::make_mut) {
+            let mut deadlines = vec![group.retention()];
+            deadlines.extend(group.members.iter().map(|(id, member)| member.deadline(id)));
+            deadlines.extend(group.partitions.iter().flat_map(|(id, state)| state.deadlines(*id)));
+
+            for deadline in deadlines {
+                group.follow_deadlines([None], [deadline], timing);
+            }
+        }
+    }
+
     /// Restores the cluster's drain deadline where `event` has turned a planned move into a stop.
     #[allow(clippy::wildcard_enum_match_arm, reason = "other events stop no owner")]
     pub(crate) fn shorten_drains(&mut self, event: &Event) {

@@ -14,12 +14,11 @@ use tenure_model::{
 
 use crate::command::OffsetCommit;
 use crate::continuity::FormerOwner;
-use crate::deadline::{Deadline, Timing};
+use crate::deadline::{Deadline, OUTAGE_BACKOFF_MS_MAX, Timing};
 use crate::event::MemberJoined;
 use crate::fault::LogPosition;
 use crate::history::PastFinding;
 use crate::intent::IntentId;
-use crate::level::Rule;
 use crate::lineage::Lineage;
 use crate::opinion::{FINDINGS_MAX, Finding, Standing};
 use crate::records::{LabelSetId, Records};
@@ -34,7 +33,6 @@ use crate::{Event, State};
 impl State {
     pub(crate) fn evolve(&mut self, event: &Event) {
         self.record_change(event);
-        let notes_unmatched = self.follows(Rule::UnmatchedDrains);
         match event {
             Event::GroupCreated { group, settings } => {
                 let created = Group { settings: settings.clone(), ..Group::default() };
@@ -127,15 +125,13 @@ impl State {
                 });
             }
             Event::TopicRemoved { group, topic_id, stays_known } => {
-                let remembers = self.fences_forgotten_partitions();
                 self.change_group(group, |group, timing| {
                     let mut own =
                         group.partitions.iter().filter(|(at, _)| at.topic_id == *topic_id);
                     let is_current =
                         group.topics.get(topic_id).is_some_and(|topic| topic.frozen_by.is_none());
-                    group.has_forgotten_owner |= remembers
-                        && is_current
-                        && own.any(|(_, state)| state.former_owner.is_some());
+                    group.has_forgotten_owner |=
+                        is_current && own.any(|(_, state)| state.former_owner.is_some());
 
                     let removed = group.remove_topic(*topic_id, timing);
                     if let Some(topic) = removed.filter(|_| *stays_known) {
@@ -190,9 +186,7 @@ impl State {
             }
             Event::IntentSet { group, id, intent } => self.change_group(group, |group, timing| {
                 let before = group.retention();
-                if notes_unmatched {
-                    group.note_if_unmatched(id);
-                }
+                group.note_if_unmatched(id);
                 group.intents.insert(id.clone(), intent.clone());
                 group.follow_intents();
                 group.follow_deadlines([before], [group.retention()], timing);
@@ -266,7 +260,7 @@ impl State {
             Event::PartitionReleased { group, partition, member, cause, .. } => {
                 let ended = self.moment();
                 let past_max = self.past_grants_max(group);
-                let is_sparse = self.follows(Rule::SparseHistory);
+                let is_sparse = !self.old_history_keeps_empty_grants();
                 let owner = self.groups.get(group).and_then(|group| group.members.get(member));
                 let label_set = owner.map(|owner| owner.label_set).unwrap_or_default();
                 let continues = owner.is_some_and(|owner| owner.continues);
@@ -443,7 +437,7 @@ impl State {
     fn add_member(&mut self, joined: &MemberJoined) {
         let is_new = || {
             let group = self.groups.get(&joined.group);
-            self.supports_rollouts() && group.is_some_and(|group| group.admits_as_new(self.time))
+            group.is_some_and(|group| group.admits_as_new(self.time))
         };
         let mut member = Member {
             epoch: joined.member_epoch,
@@ -562,7 +556,6 @@ impl State {
     }
 
     fn commit(&mut self, group: &GroupId, commit: &OffsetCommit, rewind: Option<&RequestId>) {
-        let leader_epoch = commit.leader_epoch.filter(|_| self.follows(Rule::Faults));
         // Neither deadlines nor look-ups depend on offsets, and this is the most frequent event.
         let partitions =
             self.groups.get_mut(group).map(|group| &mut Arc::make_mut(group).partitions);
@@ -580,7 +573,7 @@ impl State {
             }
             state.home_initialised = true;
             let next_offset = commit.next_offset;
-            match leader_epoch {
+            match commit.leader_epoch {
                 Some(leader_epoch) => {
                     state.position = Some(Box::new(LogPosition { next_offset, leader_epoch }))
                 }
@@ -650,14 +643,15 @@ impl State {
         id: &GroupId,
         change: impl FnOnce(&mut Group, Timing<'_>) -> Result<(), String>,
     ) {
-        let caps_outage_backoff = self.follows(Rule::Faults);
+        let outage_backoff_ms_max =
+            self.old_outage_backoff_ms_max().unwrap_or(OUTAGE_BACKOFF_MS_MAX);
         let Some(shared) = self.groups.get_mut(id) else {
             debug_assert!(false, "an event names a group that exists, not {id}");
             return;
         };
         let group = Arc::make_mut(shared);
         let (before, size_before) = (group.first_deadline(), group.sizes());
-        let timing = Timing { now: self.time, settings: &self.settings, caps_outage_backoff };
+        let timing = Timing { now: self.time, settings: &self.settings, outage_backoff_ms_max };
         if let Err(what) = change(group, timing) {
             #[cfg(not(test))]
             debug_assert!(false, "invariant broken in group {id}: {what}");

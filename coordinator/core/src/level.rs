@@ -5,18 +5,22 @@
 //!
 //! 1. [`NEWEST`] rises by one, once per release that changes anything.
 //! 2. The rule becomes a variant of `Rule` with the level that it holds from.
-//! 3. Where it is decided stands `if self.follows(Rule::…) { new } else { old }`.
+//! 3. A command or a field that older nodes cannot decode gets a line in [`minimum_level`].
+//! 4. The old behavior moves to [`crate::old_rules`], where it stays, because stored logs are decided again.
 //!
-//! The same holds for what is stored: at one level, one state has one stored form. The old branch goes when no log or
-//! snapshot of a level below can be met any more.
+//! The same holds for what is stored: at one level, one state has one stored form.
 
 use tenure_model::FeatureLevel;
 
-use crate::decide::Decided;
-use crate::{Event, Rejection, Reply, State};
+use crate::command::{JoinGroup, LetterChange};
+use crate::decide::{Decided, Verdict};
+use crate::{Command, Event, Rejection, Reply, State};
 
 /// The highest level whose rules this build knows.
 pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 8 } else { 7 });
+
+/// The lowest level at which this build serves requests. Below it, a node only replays its log and raises the level.
+pub const OLDEST_SERVED: FeatureLevel = FeatureLevel(7);
 
 /// A rule that is not what it was at the first level.
 #[derive(Clone, Copy, Debug)]
@@ -36,8 +40,6 @@ pub(crate) enum Rule {
     SparseHistory,
     /// The offsets that owners commit in a sink are kept while nobody reads the partition, and a reset can be relative.
     HomeOffsets,
-    /// The record at which a write to a sink keeps failing is stored.
-    SuspectRecords,
     /// Of several partitions that may crash their owners, half is granted at a time. Static members count as lost owners.
     Bisection,
     /// A group remembers which of its drains have never matched a member.
@@ -76,11 +78,9 @@ impl Rule {
             | Self::TopicIdentity
             | Self::GrowingQuarantine
             | Self::SparseHistory => FeatureLevel(2),
-            Self::HomeOffsets
-            | Self::SuspectRecords
-            | Self::Bisection
-            | Self::UnmatchedDrains
-            | Self::Continuity => FeatureLevel(3),
+            Self::HomeOffsets | Self::Bisection | Self::UnmatchedDrains | Self::Continuity => {
+                FeatureLevel(3)
+            }
             Self::Rejoins | Self::ForgottenFences => FeatureLevel(4),
             Self::Patterns | Self::GroupRequests => FeatureLevel(5),
             Self::SecondOpinions | Self::Letters => FeatureLevel(6),
@@ -88,6 +88,52 @@ impl Rule {
             #[cfg(feature = "next-level")]
             Self::KeptMetadata => FeatureLevel(8),
         }
+    }
+}
+
+/// The lowest level at which `command` is accepted.
+#[must_use]
+#[allow(clippy::wildcard_enum_match_arm, reason = "the other commands exist at every level")]
+pub fn minimum_level(command: &Command) -> FeatureLevel {
+    let rule = match command {
+        Command::JoinGroup(join) => return minimum_level_of_join(join),
+        Command::IdentifyCluster { .. } => Rule::ClusterId,
+        Command::RecordObservations { .. } | Command::RetryPartitions(_) => Rule::Faults,
+        Command::ResetOffsets(reset) if reset.shift.is_some() => Rule::HomeOffsets,
+        Command::AnnounceStop { .. } => Rule::Continuity,
+        Command::FenceForgotten { .. } => Rule::ForgottenFences,
+        Command::ReportTopics(report)
+            if !report.patterns.is_empty() || !report.deleted.is_empty() =>
+        {
+            Rule::Patterns
+        }
+        Command::RecordFindings { .. } => Rule::SecondOpinions,
+        Command::ChangeSettings { changes, .. }
+            if changes.iter().any(|(name, _)| name == crate::opinion::SETTING) =>
+        {
+            Rule::SecondOpinions
+        }
+        Command::ChangeLetters { change: LetterChange::Undo, .. } => Rule::UndoneRetries,
+        Command::ChangeLetters { .. } => Rule::Letters,
+        Command::OverrideRollout { .. } => Rule::Rollouts,
+        _ => return FeatureLevel::FIRST,
+    };
+    rule.since()
+}
+
+fn minimum_level_of_join(join: &JoinGroup) -> FeatureLevel {
+    if join.declared_types.is_some() {
+        Rule::Rollouts.since()
+    } else if join.selection.is_some() || join.drain_ms.is_some() {
+        Rule::SecondOpinions.since()
+    } else if join.topics.is_empty() {
+        Rule::Patterns.since()
+    } else if join.follows.is_some() || join.silence_max_ms.is_some() {
+        Rule::Rejoins.since()
+    } else if join.continues {
+        Rule::Continuity.since()
+    } else {
+        FeatureLevel::FIRST
     }
 }
 
@@ -106,12 +152,13 @@ impl State {
         self.level >= rule.since()
     }
 
-    /// Rejects a command that exists only under `rule`.
-    pub(crate) fn require(&self, rule: Rule) -> Result<(), Rejection> {
-        if self.follows(rule) {
+    /// Rejects a command that the current level lacks.
+    pub(crate) fn check_level(&self, command: &Command) -> Verdict {
+        let level = minimum_level(command);
+        if level <= self.level {
             return Ok(());
         }
-        let what = format!("this requires feature level {}: upgrade all nodes", rule.since());
+        let what = format!("this requires feature level {level}: upgrade all nodes");
         Err(Rejection::Invalid { what })
     }
 

@@ -4,7 +4,7 @@
 //! events. There is no IO, no clock, no random number and no map whose order differs between runs.
 //! Commands and the state are stored as they are declared: new fields and variants come last, see
 //! `coordinator/src/codec`.
-//! Reading order: [`command`], [`event`], [`state`], [`deadline`], [`intent`], [`reset`], [`history`], [`records`], `apply`, `decide`, [`level`], `evolve`, `resources`, `unit`, `reconcile`, `restore`, `snapshot`, [`shared_map`], [`queries`], `invariants`.
+//! Reading order: [`command`], [`event`], [`state`], [`deadline`], [`intent`], [`reset`], [`history`], [`records`], `apply`, `decide`, [`level`], [`old_rules`], `evolve`, `resources`, `unit`, `reconcile`, `restore`, `snapshot`, [`shared_map`], [`queries`], `invariants`.
 //!
 //! This crate is internal to the coordinator and has no supported API.
 
@@ -20,10 +20,10 @@ pub mod fault;
 pub mod history;
 pub mod home_offset;
 pub mod intent;
-pub mod legacy;
 pub mod level;
 pub mod lineage;
 pub mod loss;
+pub mod old_rules;
 pub mod opinion;
 pub mod records;
 pub mod rejection;

@@ -20,9 +20,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tenure_model::{ClusterTime, MemberId, NextOffset, Partition};
 
-use crate::State;
 use crate::deadline::Timing;
-use crate::level::Rule;
 use crate::state::{Group, Member};
 
 /// The cluster setting that turns trials and verdicts on and off. `ClusterSettings` cannot gain a field.
@@ -214,14 +212,6 @@ impl Member {
     /// The running trials of its partitions.
     pub fn trials(&self) -> impl Iterator<Item = Trial> {
         self.loans().filter_map(|(partition, loan)| loan.trial(*partition))
-    }
-}
-
-impl State {
-    /// Whether members may take part in second opinions and declare their drain time.
-    #[must_use]
-    pub fn supports_opinions(&self) -> bool {
-        self.follows(Rule::SecondOpinions)
     }
 }
 

@@ -143,7 +143,7 @@ fn step(
             if is_stopped || state.is_backing_off() || group.is_shut(state) || !may {
                 return None;
             }
-            if group.is_too_old(member, state) || group.is_withheld(partition) {
+            if group.would_ignore_pending(member, state) || group.is_withheld(partition) {
                 return None;
             }
             let room = units.room(partition, member)?;

@@ -256,7 +256,7 @@ impl Group {
         let (line, pin) = (self.target.get(&partition), self.pin(partition));
         let has_failed = |name: &MemberId| {
             state.failed_acquires.as_ref().is_some_and(|failed| failed.members.contains(name))
-                || self.is_too_old(name, state)
+                || self.would_ignore_pending(name, state)
         };
         let may_own = candidates.iter().filter(|(name, member)| {
             let may_get = || member.absence.is_none() && self.cordoned_by(name).is_none();

@@ -1,4 +1,4 @@
-//! Which members are *new*, and can therefore halt a rollout. The others are *settled*. From feature level 7.
+//! Which members are *new*, and can therefore halt a rollout. The others are *settled*.
 //!
 //! | Event                                                    | Result                                          |
 //! |----------------------------------------------------------|-------------------------------------------------|
@@ -11,9 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tenure_model::{ClusterTime, MemberEpoch, MemberId};
 
-use crate::State;
 use crate::event::OperatorAction;
-use crate::level::Rule;
 use crate::state::{Group, Member};
 
 /// The longest duration of an [`Acceptance`].
@@ -42,14 +40,6 @@ impl Override {
             Self::AcceptRelease => OperatorAction::AcceptRelease,
             Self::ForgetTypes => OperatorAction::ForgetTypes,
         }
-    }
-}
-
-impl State {
-    /// Whether members can be new, and may declare their event types.
-    #[must_use]
-    pub fn supports_rollouts(&self) -> bool {
-        self.follows(Rule::Rollouts)
     }
 }
 

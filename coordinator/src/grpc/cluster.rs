@@ -1,10 +1,12 @@
 //! Service `Cluster`. Changes are done at the raft leader, one at a time; each may be repeated.
+//!
+//! It also works at a feature level that is not served, so that an operator can inspect, back up and repair such a cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tenure_core::{State, opinion};
+use tenure_core::opinion;
 use tenure_model::{ClusterSettings, Index};
 use tenure_proto::v1;
 use tonic::{Request, Response, Status};
@@ -43,7 +45,7 @@ impl v1::cluster_server::Cluster for Services {
         let node = validate::node("node", wire.node)?;
         let addresses = addresses(wire)?;
         Call::of(&request)?.describe("add-learner", node, "");
-        self.at_leader().await?;
+        self.at_leader_of_any_level().await?;
         let done = self.0.raft.add_learner(node, addresses, CHANGE_LIMIT).await;
         Ok(changed("add-learner", node, &asked, done)?)
     }
@@ -56,7 +58,7 @@ impl v1::cluster_server::Cluster for Services {
         let asked = asked(&request, wire.change.as_ref())?;
         let node = validate::node("node", wire.node)?;
         Call::of(&request)?.describe("promote", node, "");
-        self.at_leader().await?;
+        self.at_leader_of_any_level().await?;
         let done = self.0.raft.promote(node, CHANGE_LIMIT).await;
         Ok(changed("promote", node, &asked, done)?)
     }
@@ -69,7 +71,7 @@ impl v1::cluster_server::Cluster for Services {
         let asked = asked(&request, wire.change.as_ref())?;
         let node = validate::node("node", wire.node)?;
         Call::of(&request)?.describe("remove", node, "");
-        self.at_leader().await?;
+        self.at_leader_of_any_level().await?;
         let done = self.0.raft.remove(node, CHANGE_LIMIT).await;
         Ok(changed("remove", node, &asked, done)?)
     }
@@ -89,7 +91,7 @@ impl v1::cluster_server::Cluster for Services {
             "",
             to.map_or_else(String::new, |to| to.to_string()),
         );
-        self.at_leader().await?;
+        self.at_leader_of_any_level().await?;
         let leader = self.0.raft.transfer_leadership(to, CHANGE_LIMIT).await;
         let leader = leader?;
         let validate::ClusterChange { actor, reason } = asked;
@@ -102,7 +104,7 @@ impl v1::cluster_server::Cluster for Services {
         request: Request<v1::ClusterStatusRequest>,
     ) -> Result<Response<v1::ClusterStatusResponse>, Status> {
         if !request.get_ref().local {
-            self.at_leader().await?;
+            self.at_leader_of_any_level().await?;
         }
         Ok(Response::new(self.cluster_status(Call::of(&request)?)))
     }
@@ -113,7 +115,12 @@ impl v1::cluster_server::Cluster for Services {
         &self,
         _request: Request<v1::BackupRequest>,
     ) -> Result<Response<BackupStream>, Status> {
-        self.catch_up_if_leader().await?;
+        self.check_majority()?;
+        let is_me = self.0.raft.leadership().borrow().is_me;
+        if is_me {
+            self.linearize().await?;
+        }
+
         let mut rest = Bytes::from(self.0.raft.backup().await?);
         let last_backup = self.0.last_backup.clone();
         let pieces: Pieces = Box::new(std::iter::from_fn(move || {
@@ -128,6 +135,16 @@ impl v1::cluster_server::Cluster for Services {
 }
 
 impl Services {
+    async fn at_leader_of_any_level(&self) -> Result<(), CallError> {
+        self.check_leadership().await?;
+
+        // A new cluster has neither its settings nor its level yet.
+        if !self.0.raft.with_machine(|machine| machine.state().is_founded) {
+            self.check_serving().await?;
+        }
+        Ok(())
+    }
+
     /// What this node knows about itself and the other nodes.
     pub(crate) fn cluster_status(&self, call: &Call) -> v1::ClusterStatusResponse {
         let raft = &self.0.raft;
@@ -143,7 +160,7 @@ impl Services {
             let regression = machine.state().epoch_regression();
             wire.epoch_seen = regression.map_or(0, |(_, _, epoch)| epoch.get());
             let state = machine.state();
-            wire.settings = settings_to_wire(state, &state.settings, state.has_opinions_off);
+            wire.settings = settings_to_wire(&state.settings, state.has_opinions_off);
         });
         wire.certificate_expires_unix_ms = expires;
         wire.health = Some(v1::NodeHealth {
@@ -229,12 +246,11 @@ fn changed(
 }
 
 pub(super) fn settings_to_wire(
-    state: &State,
     settings: &ClusterSettings,
     has_opinions_off: bool,
 ) -> Vec<v1::Setting> {
     let switch = (opinion::SETTING, u64::from(!has_opinions_off));
-    let settings = settings.values().chain(state.supports_opinions().then_some(switch));
+    let settings = settings.values().chain([switch]);
     settings.map(|(name, value)| v1::Setting { name: name.to_owned(), value }).collect()
 }
 

@@ -1,7 +1,7 @@
 //! Forwards the calls of operators and observers to the Raft leader, in the name of their callers.
 //!
 //! A follower runs each call itself, which authorizes and validates it, and forwards it if the result is `NOT_LEADER`. The
-//! leader receives it under a path of its own, which release 0.1.4 rejects instead of taking the follower for the caller.
+//! leader receives it under a path of its own, so that it never takes the follower for the caller.
 //! Where the leader has certainly not run the call, the caller receives the follower's redirect.
 
 mod leader;

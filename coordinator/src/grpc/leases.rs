@@ -41,7 +41,6 @@ impl v1::leases_server::Leases for Services {
         let wire = request.get_ref();
         self.at_leader().await?;
         let (named, join) = validate::acquire(wire, self.settings().lease())?;
-        self.check_legacy_join(join.secret)?;
         self.knows_member(&join.group, &join.member, join.secret)?;
         let proposed = self.0.proposer.propose(Command::JoinGroup(join)).await;
         let verdict = proposed?;

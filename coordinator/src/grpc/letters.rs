@@ -90,15 +90,20 @@ impl v1::letters_server::Letters for Services {
         let group: GroupId = name("group", &first.group)?;
         let member: MemberId = name("member", &first.member)?;
         let secret = secret("secret", &first.secret)?;
+        // Such a member would reorder a large retry, and take an undo for a retry.
+        if !first.keeps_order {
+            let problem = "is not set: upgrade the service to 0.1.7 or later";
+            return Err(Malformed::new("keeps_order", problem).into());
+        }
+
         self.at_leader().await?;
-        self.check_legacy_call(secret)?;
         if !self.knows_member(&group, &member, secret)? {
             let message = format!("{member} is not a member of {group}: join first");
             return Err(CallError::new(ErrorCode::UnknownMember, message).into());
         }
 
         let (tasks, outbound) = mpsc::channel(1);
-        let jobs = self.0.attachments.attach(&group, member, first.keeps_order);
+        let jobs = self.0.attachments.attach(&group, member);
         tokio::spawn(Stream { services: self.clone(), group, reports, tasks, jobs }.run());
         Ok(Response::new(ReceiverStream::new(outbound)))
     }

@@ -97,7 +97,7 @@ impl Services {
         };
         self.send_to_driver(open).await?;
 
-        let session = self.0.raft.with_machine(|machine| Session::new(id, member, machine.state()));
+        let session = Session::new(id, member);
         let proposals = FuturesUnordered::new();
         let mut task = SessionTask { services: self, session, outbound, proposals };
         let served = task.run(&mut inbound, &mut end).await;
@@ -124,13 +124,10 @@ impl Services {
         // What is not given follows from the cluster's settings, which a new raft leader may have to bring first.
         self.at_leader().await?;
         let join = validate::join(wire, self.settings().lease())?;
-        self.check_legacy_join(join.secret)?;
         let seen = Incarnation(wire.incarnation);
 
-        let admission = self.0.raft.with_machine(|machine| {
-            let state = machine.state();
-            join::admit(state, join::add_continuity(state, wire, join), seen)
-        });
+        let admission =
+            self.0.raft.with_machine(|machine| join::admit(machine.state(), join, seen));
         match admission? {
             Admission::Propose(command, joining) => {
                 let verdict = self.0.proposer.propose(*command).await?;

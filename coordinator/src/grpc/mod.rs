@@ -8,7 +8,6 @@ mod facts;
 mod forwarding;
 mod health;
 mod leases;
-mod legacy;
 mod letters;
 mod membership;
 mod metrics;
@@ -32,6 +31,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use tenure_core::level::OLDEST_SERVED;
 use tenure_model::limits::REQUEST_BYTES_MAX;
 use tenure_model::{Clock, ClusterSettings, GroupId, Index};
 use tenure_proto::v1::cluster_server::ClusterServer;
@@ -50,6 +50,7 @@ use crate::activity::Activity;
 use crate::cluster_monitor::Reports;
 use crate::driver::DriverHandle;
 use crate::error::CallError;
+use crate::feature_level::{deferral, is_served};
 use crate::health::LastBackup;
 use crate::net::admission::Places;
 use crate::proposer::Proposer;
@@ -92,8 +93,8 @@ struct Shared {
     refused_joins: RefusedJoins,
     attachments: Attachments,
     last_backup: LastBackup,
-    /// Set once the cluster was seen to be founded.
-    founded: OnceCell<()>,
+    /// Set once the cluster was seen to be bootstrapped, and at a feature level that is served.
+    serving: OnceCell<()>,
 }
 
 impl Services {
@@ -129,7 +130,7 @@ impl Services {
             metrics: Arc::new(Metrics::new()),
             refused_joins: RefusedJoins::default(),
             attachments: Attachments::default(),
-            founded: OnceCell::new(),
+            serving: OnceCell::new(),
         }))
     }
 
@@ -181,8 +182,14 @@ impl Services {
         self.0.raft.with_machine(|machine| machine.state().settings)
     }
 
-    /// Passes only at the raft leader; one that was just elected is waited for.
+    /// Passes only at a Raft leader that serves requests.
     async fn at_leader(&self) -> Result<(), CallError> {
+        self.check_leadership().await?;
+        self.check_serving().await
+    }
+
+    /// Passes only at the raft leader; one that was just elected is waited for.
+    async fn check_leadership(&self) -> Result<(), CallError> {
         let mut leadership = self.0.raft.leadership();
         let me = NodeId(self.0.settings.node);
         let settled = leadership.wait_for(|now| now.is_me || now.leader != Some(me));
@@ -195,20 +202,34 @@ impl Services {
         if !now.is_me {
             return Err(CallError::not_leader(now.leader_client_address.as_deref()));
         }
-        let founded = self.0.founded.get_or_init(|| self.wait_until_founded());
-        let founded = tokio::time::timeout(FIRST_ENTRY_WAIT, founded).await;
-        founded.map_err(|_elapsed| CallError::not_leader(None))?;
         Ok(())
     }
 
-    /// A change that came before the cluster's settings and its first epoch would know neither.
-    async fn wait_until_founded(&self) {
-        let mut applied = self.0.raft.applied();
-        while !self.0.raft.with_machine(|machine| machine.state().is_founded) {
-            if applied.changed().await.is_err() {
-                return std::future::pending().await;
-            }
+    /// Defers a request until the feature level is served, and the cluster has its settings and its first epoch.
+    async fn check_serving(&self) -> Result<(), CallError> {
+        if self.0.serving.initialized() {
+            return Ok(());
         }
+
+        // Both take moments, unless a node of an earlier release is running.
+        let serving = self.0.raft.until(|state| is_served(state) && state.is_founded);
+        let wait = if self.outdated_nodes().is_empty() { FIRST_ENTRY_WAIT } else { Duration::ZERO };
+        if tokio::time::timeout(wait, self.0.serving.get_or_init(|| serving)).await.is_ok() {
+            return Ok(());
+        }
+
+        let level = self.0.raft.with_machine(|machine| machine.state().level);
+        if level < OLDEST_SERVED {
+            return Err(deferral(level, &self.outdated_nodes()));
+        }
+        Err(CallError::not_leader(None))
+    }
+
+    /// The nodes that respond to this Raft leader, and support no level that it serves.
+    fn outdated_nodes(&self) -> Vec<NodeId> {
+        let reports = self.0.reports.borrow();
+        let outdated = reports.iter().filter(|(_, report)| report.supported < OLDEST_SERVED);
+        outdated.map(|(node, _)| *node).collect()
     }
 
     /// Refuses where what this node knows may be old, or of a raft leader that is gone.

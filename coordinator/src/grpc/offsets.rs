@@ -1,6 +1,5 @@
 //! Service `Offsets`.
 
-use tenure_core::command::OffsetCommit;
 use tenure_core::{Command, Rejection, Reply, State};
 use tenure_model::{GroupId, Partition};
 use tenure_proto::convert::partition_to_wire;
@@ -20,10 +19,9 @@ impl v1::offsets_server::Offsets for Services {
         request: Request<v1::CommitRequest>,
     ) -> Result<Response<v1::CommitResponse>, Status> {
         Call::of(&request)?.permit(&request.get_ref().group)?;
-        let (mut commit, secret) = validate::commit(request.into_inner())?;
+        let (commit, secret) = validate::commit(request.into_inner())?;
         self.at_leader().await?;
         self.check_secret(&commit.group, &commit.member, secret).await?;
-        self.restrict_to_level(&mut commit.commits);
         let group = commit.group.clone();
         let grants: Vec<_> = commit.commits.iter().map(|one| (one.partition, one.epoch)).collect();
         let proposed = self.0.proposer.propose(Command::CommitOffsets(commit)).await;
@@ -53,10 +51,9 @@ impl v1::offsets_server::Offsets for Services {
         request: Request<v1::RewindRequest>,
     ) -> Result<Response<v1::RewindResponse>, Status> {
         Call::of(&request)?.permit(&request.get_ref().group)?;
-        let (mut rewind, secret) = validate::rewind(request.into_inner())?;
+        let (rewind, secret) = validate::rewind(request.into_inner())?;
         self.at_leader().await?;
         self.check_secret(&rewind.group, &rewind.member, secret).await?;
-        self.restrict_to_level(std::slice::from_mut(&mut rewind.commit));
         let group = rewind.group.clone();
         let proposed = self.0.proposer.propose(Command::RewindOffset(rewind)).await;
         let verdict = proposed?;
@@ -69,10 +66,9 @@ impl v1::offsets_server::Offsets for Services {
         request: Request<v1::AdvanceResetRequest>,
     ) -> Result<Response<v1::AdvanceResetResponse>, Status> {
         Call::of(&request)?.permit(&request.get_ref().group)?;
-        let (mut advance, secret) = validate::advance_reset(request.get_ref())?;
+        let (advance, secret) = validate::advance_reset(request.get_ref())?;
         self.at_leader().await?;
         self.check_secret(&advance.group, &advance.member, secret).await?;
-        advance.is_kept &= self.0.raft.with_machine(|machine| machine.state().supports_letters());
         let group = advance.group.clone();
         let verdict = self.0.proposer.propose(Command::AdvanceReset(advance)).await?;
         verdict.result().map_err(|rejection| self.refusal(&group, rejection))?;
@@ -105,15 +101,6 @@ impl v1::offsets_server::Offsets for Services {
         known.map_err(|rejection| self.refusal(&group, rejection))?;
         self.0.driver.send(driver::Request::Ends { group, ends }).await;
         Ok(Response::new(v1::ReportEndsResponse {}))
-    }
-}
-
-impl Services {
-    /// Keeps leader epochs out of the log until all nodes know them.
-    fn restrict_to_level(&self, commits: &mut [OffsetCommit]) {
-        if !self.0.raft.with_machine(|machine| machine.state().stores_faults()) {
-            commits.iter_mut().for_each(|commit| commit.leader_epoch = None);
-        }
     }
 }
 

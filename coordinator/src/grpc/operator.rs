@@ -3,14 +3,14 @@
 use tenure_core::command::{
     ChangeIntent, EvictMember, MovePartition, OperatorContext, RebalanceGroup, ResetOffsets,
 };
-use tenure_core::intent::{IntentId, Selector};
+use tenure_core::intent::IntentId;
 use tenure_core::reply::PlannedMove;
 use tenure_core::rollout::Override;
 use tenure_core::state::Group;
 use tenure_core::{Command, Event, Rejection, Reply, State};
 use tenure_model::limits::REQUEST_PARTITIONS_MAX;
 use tenure_model::{
-    ErrorCode, GroupId, LabelName, MemberId, OffsetTarget, Partition, SettingsError, TopicName,
+    ErrorCode, GroupId, MemberId, OffsetTarget, Partition, SettingsError, TopicName,
 };
 use tenure_planner::Evenness;
 use tenure_proto::convert::{
@@ -25,7 +25,6 @@ use super::{Services, validate};
 use crate::access::Call;
 use crate::error::{CallError, unexpected};
 use crate::leader::planner_input::{self, Limits, Rebalance};
-use crate::session::join::check_labels;
 use crate::views::dry_run::{contradictions, wanted, would_happen};
 use crate::views::heard::heard;
 use crate::views::operations::requested;
@@ -85,7 +84,7 @@ impl v1::operator_server::Operator for Services {
     }
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Answer {
-        self.change_intent(request.map(super::legacy::drain_as_intent)).await
+        self.change_intent(request.map(drain_as_intent)).await
     }
 
     async fn change_intent(&self, request: Request<v1::ChangeIntentRequest>) -> Answer {
@@ -109,9 +108,7 @@ impl v1::operator_server::Operator for Services {
             let problem = "applies only to setting a fence without a duration: leave it out";
             return Err(Malformed::new("covers_forgotten", problem).into());
         }
-        let is_supported =
-            self.0.raft.with_machine(|machine| machine.state().fences_forgotten_partitions());
-        let command = if wire.covers_forgotten && is_supported {
+        let command = if wire.covers_forgotten {
             Command::FenceForgotten { operator: change.operator, group: change.group }
         } else {
             Command::ChangeIntent(change)
@@ -123,12 +120,11 @@ impl v1::operator_server::Operator for Services {
         let mut wire = request.get_ref().clone();
         let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
         self.resolve_topics(&wire.group, &mut wire.partitions).await?;
-        let stores_shifts = self.0.raft.with_machine(|machine| machine.state().stores_shifts());
         let reset = ResetOffsets {
             operator,
             group: name("group", &wire.group)?,
             partitions: resets(&wire)?,
-            shift: wire.shift.filter(|_| stores_shifts),
+            shift: wire.shift,
         };
         let group = reset.group.clone();
         Ok(self
@@ -206,7 +202,7 @@ impl v1::operator_server::Operator for Services {
             let changed = self.0.raft.with_machine(|machine| {
                 let state = machine.state();
                 let (settings, are_off) = state.changed_settings(changes)?;
-                Ok(settings_to_wire(state, &settings, are_off))
+                Ok(settings_to_wire(&settings, are_off))
             });
             changed.map_err(|error: SettingsError| {
                 CallError::new(ErrorCode::InvalidArgument, error.to_string())
@@ -270,13 +266,6 @@ impl Services {
         let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
         let group: GroupId = name("group", &wire.group)?;
         Call::of(&request)?.describe(decision.action().as_str(), "", "");
-
-        // A node of an earlier release could not decode the command.
-        self.at_leader().await?;
-        if !self.0.raft.with_machine(|machine| machine.state().supports_rollouts()) {
-            let message = "this requires feature level 7: upgrade all nodes";
-            return Err(CallError::new(ErrorCode::Unsupported, message).into());
-        }
 
         let command = Command::OverrideRollout { operator, group: group.clone(), decision };
         Ok(self.operate(&group, command, dry_run).await?)
@@ -357,11 +346,6 @@ impl Services {
         if let Some((action, subject, target)) = requested {
             call.describe(action.as_str(), subject, target);
         }
-
-        self.at_leader().await?;
-        let checked =
-            self.0.raft.with_machine(|machine| check_labels(machine.state(), label_of(&command)));
-        checked.map_err(|problem| CallError::new(ErrorCode::Unsupported, problem))?;
 
         self.operate(group, command, dry_run).await
     }
@@ -450,15 +434,10 @@ fn members_called(group: &Group, name: &str) -> Vec<String> {
     called.take(SUGGESTIONS_MAX).map(|(id, _)| id.to_string()).collect()
 }
 
-fn label_of(command: &Command) -> Option<&LabelName> {
-    let Command::ChangeIntent(change) = command else { return None };
-    let (IntentId::Drain(members) | IntentId::Cordon(members) | IntentId::Cap(members)) =
-        &change.id
-    else {
-        return None;
-    };
-    let Selector::Label { name, .. } = members else { return None };
-    Some(name)
+fn drain_as_intent(drain: v1::DrainRequest) -> v1::ChangeIntentRequest {
+    let v1::DrainRequest { context, group, member, undrain: lift } = drain;
+    let kind = "drain".to_owned();
+    v1::ChangeIntentRequest { context, group, kind, lift, member, ..Default::default() }
 }
 
 /// What goes with a group, or with one of its topics; nothing where there is no such topic.

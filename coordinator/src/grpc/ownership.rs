@@ -91,8 +91,6 @@ impl v1::ownership_server::Ownership for Services {
         let ask = |mut leader: OwnershipClient<Relay>, question| async move {
             leader.query_group(question).await
         };
-        // A leader of release 0.1.4 has no default page.
-        let request = request.map(|_| query.clone());
         if let Some(response) = self.ask_leader(&request, ask).await? {
             return Ok(response);
         }
@@ -267,6 +265,7 @@ impl Services {
         self.check_majority()?;
         let is_me = self.0.raft.leadership().borrow().is_me;
         if is_me {
+            self.check_serving().await?;
             self.linearize().await?;
         }
         Ok(())

@@ -17,7 +17,6 @@ impl Services {
         member: &MemberId,
         secret: SecretHash,
     ) -> Result<(), CallError> {
-        self.check_legacy_call(secret)?;
         if !self.knows_member(group, member, secret)? {
             self.linearize().await?;
             self.knows_member(group, member, secret)?;

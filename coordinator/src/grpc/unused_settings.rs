@@ -13,7 +13,7 @@ impl Services {
     pub(crate) async fn warn_of_unused_settings(self) {
         let mut closing = self.0.closing.clone();
         let caught_up = async {
-            self.wait_until_founded().await;
+            self.0.raft.until(|state| state.is_founded).await;
             while !self.is_caught_up() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

@@ -115,10 +115,9 @@ impl Leader {
             node_address: self.node_address.clone(),
             incarnation: state.incarnation.0,
             may_continue: record.is_some_and(|record| record.continues),
-            may_hand_over: state.supports_continuity()
-                && record.is_some_and(|record| record.prepares),
+            may_hand_over: record.is_some_and(|record| record.prepares),
             silence_max_ms: record.and_then(|record| record.silence_max_ms).unwrap_or(0),
-            feature_level: if state.supports_opinions() { state.level.0 } else { 0 },
+            feature_level: state.level.0,
             event_types: self.heartbeat_answer(named, 0, state).event_types,
         }
     }
@@ -129,9 +128,8 @@ impl Leader {
         sequence: u64,
         state: &State,
     ) -> v1::HeartbeatAnswer {
-        let feature_level = if state.supports_continuity() { state.level.0 } else { 0 };
         let of_health = self.health.response(to, state, self.time).unwrap_or_default();
-        v1::HeartbeatAnswer { sequence, feature_level, ..of_health }
+        v1::HeartbeatAnswer { sequence, feature_level: state.level.0, ..of_health }
     }
 }
 

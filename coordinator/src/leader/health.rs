@@ -259,7 +259,7 @@ impl Health {
                 };
                 let is_hung = evidence.members.get(name).is_some_and(|member| member.is_hung);
                 let delays_moves = || !group.drains_to_cut(name, &state.settings, now).is_empty();
-                if is_hung && state.supports_rollouts() && delays_moves() {
+                if is_hung && delays_moves() {
                     findings.push(Finding::Hung);
                 }
 
@@ -319,8 +319,7 @@ fn rollout_of(
     let (_, record) = state.member(id, name).ok()?;
     let unknown = MemberEvidence::default();
     let member = evidence.members.get(name).unwrap_or(&unknown);
-    let is_judged =
-        record.standing.is_some() && state.supports_rollouts() && !state.has_opinions_off;
+    let is_judged = record.standing.is_some() && !state.has_opinions_off;
 
     is_judged.then(|| v1::MemberRollout {
         is_new: record.is_new(),

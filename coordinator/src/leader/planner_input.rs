@@ -67,8 +67,7 @@ pub fn input(id: &GroupId, group: &Group, mut measured: Measured, now: Timestamp
             partitions_max: group.partitions_max(name),
             weight: member.weight,
             // For a fence, whoever is away is not waited for.
-            draining: member.draining
-                || (group.is_fenced() && (member.absence.is_some() || member.is_legacy())),
+            draining: member.draining || (group.is_fenced() && member.absence.is_some()),
             cordoned: member.absence.is_some() || cordoned.contains(name),
             rack: member.rack().filter(|_| knows_racks).cloned(),
         };
@@ -130,7 +129,7 @@ pub fn input(id: &GroupId, group: &Group, mut measured: Measured, now: Timestamp
         pins: group.pins().map(|(partition, member)| (partition, member.clone())).collect(),
         frozen: kept.copied().chain(frozen).collect(),
         paused: group.paused_alone().collect(),
-        avoid: group.avoiding_legacy(avoid.collect()),
+        avoid: avoid.collect(),
         co_partitioned: vec![co_partitioned.iter().cloned().collect()],
         rack_slack: match group.settings.load.unit {
             LoadUnit::Count => group.settings.load.rack_slack,

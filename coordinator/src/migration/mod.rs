@@ -99,7 +99,7 @@ fn read(file: &Path, settings: ClusterSettings) -> Converted<(NodeId, Saved<Stat
     let (node, records) = body.ok_or("not an export")?;
     let mut state = snapshot::convert(records)?;
 
-    state.level = tenure_core::legacy::LEVEL;
+    state.level = tenure_core::level::NEWEST;
     state.is_founded = true;
     state.settings = settings;
     state.incarnation = Incarnation(state.epoch_counter.saturating_add(1));

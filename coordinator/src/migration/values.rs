@@ -6,7 +6,7 @@ use std::str::FromStr;
 use tenure_core::command::{Failure, ReleaseReason};
 use tenure_core::event::{FreeCause, OperatorAction};
 use tenure_core::history::{Change, ChangeKind, Moment, PastGrant, PastGrants};
-use tenure_core::legacy::NO_SECRET;
+use tenure_core::old_rules::NO_SECRET;
 use tenure_core::records::{LabelSet, LabelSetId, LabelSets, Labels, Records};
 use tenure_core::reply::PlannedMove;
 use tenure_core::shared_map::SharedSet;

@@ -16,7 +16,7 @@ use tokio::sync::{broadcast, watch};
 use self::digests::Digests;
 use crate::clock::wall_clock;
 use crate::codec;
-use crate::raft::{EntryContext, Fatal, Machine, Space};
+use crate::raft::{EntryContext, Fatal, Machine, RaftNode, Space};
 use crate::settings::Advertised;
 
 /// Entries that a slow subscriber may lag behind before it has to look at the whole state again.
@@ -199,6 +199,18 @@ impl Machine for GroupMachine {
         report.raft_address.clone_from(&self.advertised.raft_address);
         report.condition = *self.condition.lock();
         report.encode_to_vec()
+    }
+}
+
+impl RaftNode<GroupMachine> {
+    /// Waits until the applied state meets `condition`, and forever if the node stops first.
+    pub(crate) async fn until(&self, condition: impl Fn(&State) -> bool) {
+        let mut applied = self.applied();
+        while !self.with_machine(|machine| condition(machine.state())) {
+            if applied.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
     }
 }
 

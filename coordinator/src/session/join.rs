@@ -2,9 +2,7 @@
 
 use tenure_core::command::{JoinGroup, MemberRef};
 use tenure_core::{Command, Rejection, Reply, State};
-use tenure_model::{
-    ErrorCode, FeatureLevel, GroupId, Incarnation, InstanceId, LabelName, MemberId, SecretHash,
-};
+use tenure_model::{ErrorCode, GroupId, Incarnation, InstanceId, MemberId, SecretHash};
 use tenure_proto::v1;
 use tenure_proto::v1::session_up::Up;
 
@@ -44,25 +42,6 @@ pub fn first_message(message: Option<v1::SessionUp>) -> Result<v1::Join, CallErr
     Ok(join)
 }
 
-/// Keeps what the member asks for beyond feature level 2 only once all nodes support it.
-pub fn add_continuity(state: &State, wire: &v1::Join, mut join: JoinGroup) -> JoinGroup {
-    if state.supports_continuity() {
-        join.continues = wire.continues;
-        join.prepares |= wire.hands_over;
-    }
-    if !state.supports_rejoins() {
-        (join.follows, join.silence_max_ms) = (None, None);
-    }
-    if !state.supports_opinions() {
-        join.selection = None;
-        join.drain_ms = None;
-    }
-    if !state.supports_rollouts() {
-        join.declared_types = None;
-    }
-    join
-}
-
 /// Checks a join against the leader's state. `seen` is the newest incarnation that the member knows.
 pub fn admit(
     state: &State,
@@ -70,9 +49,6 @@ pub fn admit(
     seen: Incarnation,
 ) -> Result<Admission, CallError> {
     check_incarnation(state, seen)?;
-    // The code makes the member retry: a new cluster raises its level moments after it starts.
-    check_labels(state, join.labels.keys())
-        .map_err(|problem| CallError::new(ErrorCode::Overloaded, problem))?;
     // The state machine checks the secret too, but a rejection here costs no log entry.
     knows_member(state, &join.group, &join.member, join.secret)?;
 
@@ -83,19 +59,6 @@ pub fn admit(
     racks::omit_known(state, &join.group, &mut join.report);
     let joining = Joining { group: join.group.clone(), member: join.member.clone() };
     Ok(Admission::Propose(Box::new(Command::JoinGroup(join)), joining))
-}
-
-/// Keeps a label name with a `/` out of the log until all nodes can decode it.
-pub(crate) fn check_labels<'a>(
-    state: &State,
-    names: impl IntoIterator<Item = &'a LabelName>,
-) -> Result<(), String> {
-    match names.into_iter().find(|name| name.as_str().contains('/')) {
-        Some(name) if state.level < FeatureLevel(2) => {
-            Err(format!("the label name {name} requires feature level 2: upgrade all nodes"))
-        }
-        Some(_) | None => Ok(()),
-    }
 }
 
 fn claim(state: &State, join: &JoinGroup) -> Option<Admission> {
@@ -172,34 +135,4 @@ fn waits(instance: &InstanceId, member: &MemberId, remaining_ms: Option<u64>) ->
             "instance id {instance} is that of member {member}, which sends no heartbeats: join again until its lease has ended{end}"
         ),
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn label_name_with_a_slash_is_not_proposed_below_level_2() {
-        let wire = v1::Join {
-            group: "billing".to_owned(),
-            member: "ann".to_owned(),
-            topics: vec!["orders".to_owned()],
-            secret: vec![7; 32],
-            labels: vec![v1::Label {
-                name: "topology.kubernetes.io/zone".to_owned(),
-                value: "a".to_owned(),
-            }],
-            ..Default::default()
-        };
-        let join =
-            crate::session::validate::join(&wire, tenure_model::LeaseSettings::for_ttl(10_000))
-                .unwrap();
-
-        let mut state = State::default();
-        let error = admit(&state, join.clone(), Incarnation(0)).unwrap_err();
-        assert!(error.message.contains("requires feature level 2"), "{error:?}");
-
-        state.level = FeatureLevel(2);
-        assert!(matches!(admit(&state, join, Incarnation(0)), Ok(Admission::Propose(..))));
-    }
 }

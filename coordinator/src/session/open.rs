@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::command::{LeaveGroup, MemberRef, ReleasePartitions};
+use tenure_core::command::MemberRef;
 use tenure_core::{Command, Rejection, Reply, State};
 use tenure_model::limits::ERROR_TEXT_BYTES_MAX;
 use tenure_model::{ErrorCode, Tick};
@@ -40,18 +40,6 @@ impl Action {
         let mut command = *self.0;
         if let Command::ReportTopics(report) = &mut command {
             racks::omit_known(state, &report.group, &mut report.topics);
-            if !state.supports_patterns() {
-                report.patterns.clear();
-                report.deleted.clear();
-            }
-        }
-
-        if let Command::ReleasePartitions(ReleasePartitions { group, partitions, .. })
-        | Command::LeaveGroup(LeaveGroup { group, partitions, .. }) = &mut command
-        {
-            for release in partitions {
-                state.fit_release(group, release);
-            }
         }
         command
     }
@@ -73,12 +61,11 @@ pub struct Session {
     last_action: ActionId,
     is_detached: bool,
     has_left: bool,
-    may_hand_over: bool,
 }
 
 impl Session {
     /// Starts the session of a member whose join was applied.
-    pub fn new(id: SessionId, member: MemberRef, state: &State) -> Self {
+    pub fn new(id: SessionId, member: MemberRef) -> Self {
         Self {
             id,
             member,
@@ -86,7 +73,6 @@ impl Session {
             last_action: ActionId(0),
             is_detached: false,
             has_left: false,
-            may_hand_over: state.supports_continuity(),
         }
     }
 
@@ -143,12 +129,9 @@ impl Session {
             Some(Up::Leave(wire)) => {
                 (wire.request, validate::leave(member, &wire).map(Command::LeaveGroup))
             }
-            Some(Up::Stopping(wire)) if self.may_hand_over => {
+            Some(Up::Stopping(wire)) => {
                 let MemberRef { group, member, .. } = member.clone();
                 (wire.request, Ok(Command::AnnounceStop { group, member }))
-            }
-            Some(Up::Stopping(wire)) => {
-                (wire.request, Err(Malformed::new("stopping", "requires joined.may_hand_over")))
             }
             Some(Up::Join(_)) => {
                 let message =

@@ -62,14 +62,14 @@ pub fn join(wire: &v1::Join, defaults: LeaseSettings) -> Result<JoinGroup, Malfo
         partitions_max: (wire.partitions_max != 0).then_some(wire.partitions_max),
         report: reports("join.report", &wire.report)?,
         rejoin: (wire.member_epoch != 0).then_some(MemberEpoch(wire.member_epoch)),
-        prepares: wire.prepares,
+        prepares: wire.prepares || wire.hands_over,
         runs_at_once: false,
         silence_max_ms: silence_max_ms(wire)?,
         follows: match wire.follows.as_str() {
             "" => None,
             text => Some(name("join.follows", text)?),
         },
-        continues: false,
+        continues: wire.continues,
         selection: (wire.selection.as_deref())
             .map(|given| text("join.selection", given, SELECTION_BYTES_MAX))
             .transpose()?,
@@ -445,7 +445,9 @@ fn release_reason(field: &'static str, wire: i32) -> Result<ReleaseReason, Malfo
 /// Reads a secret.
 pub(crate) fn secret(field: &'static str, secret: &[u8]) -> Result<SecretHash, Malformed> {
     if secret.is_empty() {
-        return Ok(tenure_core::legacy::NO_SECRET);
+        let problem = "is missing: upgrade the client to 0.1.7 or later, or send the same 16 to 64 random bytes \
+                       with the join and every later call";
+        return Err(Malformed::new(field, problem));
     }
     if !SECRET_BYTES.contains(&secret.len()) {
         let (least, most) = (SECRET_BYTES.start(), SECRET_BYTES.end());

@@ -26,7 +26,6 @@ mod connection;
 mod deferrals;
 mod failures;
 mod former_owner;
-mod legacy;
 mod letters;
 mod members;
 mod opinions;
@@ -367,9 +366,6 @@ impl Known<'_> {
             let why = format!("leases from before the restore may last {wait}");
             return diagnosis(Problem::LeasesBeforeRestore, why, "wait".into());
         }
-        if let Some(too_old) = self.of_legacy_members(name, topic_name, partition, found) {
-            return Some(too_old);
-        }
         if let Some(incomplete) = self.of_unit(name, topic_name, partition) {
             return Some(incomplete);
         }
@@ -519,7 +515,7 @@ fn suspects(group: &Group, found: &PartitionState, may_be_stored: bool) -> Strin
     let record = crashing_record(group, found).filter(|_| group.settings.home == Home::Sink);
     let of_topic = match (record, first_unprocessed(found)) {
         (Some(offset), _) => format!(
-            "; the cause is the record at offset {offset} if the members run `Service` 0.1.3 or later, and otherwise any record from there on"
+            "; the cause is the record at offset {offset} if the members run a `Service`, and otherwise any record from there on"
         ),
         (None, Some(offset)) => format!(
             "; the cause may be any record from offset {offset} on, so do not skip before you have found it"

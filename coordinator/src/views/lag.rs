@@ -142,7 +142,7 @@ fn lag(
     let position = position.or_else(|| reported?.position)?;
     let end = held.and_then(Held::current_end);
     let (end, age_ms) = match (end, reported) {
-        // A member of release 0.1.3 repeats the end of its last fetch.
+        // An owner may know only the end of its last fetch.
         (Some(end), Some(newer)) if newer.end_offset > end && newer.age_ms < END_FRESH_MS => {
             (newer.end_offset, newer.age_ms)
         }

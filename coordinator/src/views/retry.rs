@@ -35,7 +35,7 @@ pub(crate) fn command(
     (operator, scope): (OperatorContext, Scope),
     heard: Heard<'_>,
 ) -> Option<Command> {
-    let group = state.groups.get(id).filter(|_| state.stores_faults())?;
+    let group = state.groups.get(id)?;
     if group.halt.is_some() || group.intents.contains_key(&IntentId::Pause(scope.clone())) {
         return None;
     }

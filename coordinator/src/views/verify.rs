@@ -97,7 +97,7 @@ fn has_only_outsiders(group: &Group, member: &MemberId) -> bool {
 }
 
 fn skip_author(state: &State, group: &GroupId, reset: &OffsetReset) -> Option<v1::SkipAuthor> {
-    if !matches!(reset.to, OffsetTarget::Past(_)) || !state.supports_letters() {
+    if !matches!(reset.to, OffsetTarget::Past(_)) {
         return None;
     }
 

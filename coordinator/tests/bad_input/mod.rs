@@ -143,7 +143,7 @@ async fn malformed_commits_and_fetches_change_nothing() {
     let bad = vec![
         ("nothing", "INVALID_ARGUMENT", v1::CommitRequest::default()),
         ("no lines", "INVALID_ARGUMENT", with(vec![])),
-        ("no secret", "MEMBER_TAKEN", v1::CommitRequest { secret: vec![], ..good() }),
+        ("no secret", "INVALID_ARGUMENT", v1::CommitRequest { secret: vec![], ..good() }),
         ("long secret", "INVALID_ARGUMENT", v1::CommitRequest { secret: vec![7; 65], ..good() }),
         ("long group", "INVALID_ARGUMENT", v1::CommitRequest { group: long(), ..good() }),
         ("odd group", "INVALID_ARGUMENT", v1::CommitRequest { group: "a b".into(), ..good() }),

@@ -442,3 +442,18 @@ async fn shutdown_tells_sessions_and_calls_where_they_stand() {
     assert!(["SHUTTING_DOWN", "NO_LEADER", "NOT_LEADER"].contains(&code.as_str()), "{code}");
     stopping.await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drain_call_sets_and_lifts_the_drain_of_a_member() {
+    let Rig { node, mut client, _folder, .. } = rig().await;
+    let _ann = client.open(steady("ann", 1)).await.unwrap();
+
+    for undrain in [false, true] {
+        let (group, member) = (GROUP.to_owned(), "ann".to_owned());
+        let request = v1::DrainRequest { context: operator("maintenance"), group, member, undrain };
+        client.operator.drain(request).await.unwrap();
+
+        assert_eq!(client.describe().await.members[0].draining, !undrain);
+    }
+    node.shutdown().await;
+}

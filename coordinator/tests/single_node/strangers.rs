@@ -39,3 +39,33 @@ async fn stranger_neither_commits_nor_rejoins_nor_ends_a_membership() {
     assert_eq!(client.commit("ann", &grant, 2, 42).await, Ok(()));
     node.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn join_without_a_secret_is_refused_with_the_remedy() {
+    let Rig { node, mut client, _folder, .. } = rig().await;
+
+    let refused = client.open(v1::Join { secret: vec![], ..steady("ann", 1) }).await;
+
+    let error = error_of_status(&refused.map(drop).unwrap_err());
+    assert_eq!(error.code, "INVALID_ARGUMENT");
+    assert!(error.message.contains("upgrade the client"), "{error:?}");
+    assert_eq!(state_of(&node).member_count(), 0);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_that_would_reorder_letters_is_not_attached() {
+    let Rig { node, mut client, _folder, .. } = rig().await;
+    let _ann = client.open(steady("ann", 1)).await.unwrap();
+    let mut letters = v1::letters_client::LettersClient::new(channel(node.client_address()).await);
+    let mut attach = async |keeps_order| {
+        let (group, member, secret) = (GROUP.to_owned(), "ann".to_owned(), SECRET.to_vec());
+        let first = v1::LetterReport { group, member, secret, keeps_order, ..Default::default() };
+        letters.attach(tokio_stream::once(first)).await.map(drop)
+    };
+
+    let error = error_of_status(&attach(false).await.unwrap_err());
+    assert!(error.message.contains("upgrade the service"), "{error:?}");
+    attach(true).await.unwrap();
+    node.shutdown().await;
+}

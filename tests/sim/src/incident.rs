@@ -8,7 +8,7 @@ mod node;
 mod process;
 mod truth;
 
-use tenure_model::{FeatureLevel, Tick};
+use tenure_model::Tick;
 
 use self::node::Node;
 use self::process::Process;
@@ -109,13 +109,28 @@ impl Incident {
         Self { seed, load, handler, connections, intent }
     }
 
-    /// Plays the incident in a cluster at `level`, and returns the names of the checks that applied.
+    /// Plays the incident, and returns the names of the checks that applied.
     ///
     /// # Errors
     ///
     /// The first check that failed, with what was shown.
-    pub fn play(self, level: FeatureLevel) -> Result<Vec<&'static str>, String> {
-        let (mut node, mut truth) = (Node::new(level), Truth::new(self));
+    pub fn play(self) -> Result<Vec<&'static str>, String> {
+        self.play_on(Node::new())
+    }
+
+    /// As [`Self::play`], on a node that counts every expired membership as a crash.
+    ///
+    /// # Errors
+    ///
+    /// The first check that failed, with what was shown.
+    pub fn play_without_rejoins(self) -> Result<Vec<&'static str>, String> {
+        let mut node = Node::new();
+        node.ignores_rejoins = true;
+        self.play_on(node)
+    }
+
+    fn play_on(self, mut node: Node) -> Result<Vec<&'static str>, String> {
+        let mut truth = Truth::new(self);
         let mut processes: Vec<_> =
             (0..MEMBER_COUNT).map(|place| Process::new(self, place)).collect();
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tenure_coordinator::codec::{decode_batch, encode_batch};
 use tenure_core::command::Context;
+use tenure_core::level::OLDEST_SERVED;
 use tenure_core::{Applied, Command, Event as CoreEvent, State};
 use tenure_model::{ClusterTime, Epoch, Index, MemberId, Partition, Timestamp};
 
@@ -155,9 +156,14 @@ impl World {
         index
     }
 
-    /// The first entry of a term changes nothing.
+    /// The first entry of a term changes nothing. As on a real node, no request is served before the level has risen.
     fn commit_first(&mut self) {
         let term = self.log.term;
+        if self.log.state.level < OLDEST_SERVED {
+            let commands = vec![Command::RaiseFeatureLevel { level: OLDEST_SERVED }];
+            self.commit(Flight { node: 0, boot: 0, term, time: ClusterTime(0), commands });
+        }
+
         self.log.entries.push(Entry { term, payload: None, outcomes: Arc::new([]), state: None });
         self.log.first_entry = self.log.last();
     }

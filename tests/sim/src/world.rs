@@ -181,7 +181,7 @@ impl World {
 
     fn start(&mut self) {
         self.after(0, Event::Beat);
-        // Some runs begin under the rules of the first release.
+        // Some runs stay at the oldest served level for a while, if there is a newer one.
         let upgrade_at = if self.rng.chance(15) { self.rng.millis(0, HEALED_AT_MS) } else { 0 };
         let upgrade_at = if self.plan.has_outage { 0 } else { upgrade_at };
         self.after(upgrade_at, Event::Mend { fault: Fault::Upgrade });

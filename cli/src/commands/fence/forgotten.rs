@@ -99,9 +99,8 @@ impl Forgotten {
             )
         };
         let Ok(epoch) = Epoch::new(epoch) else {
-            return Err(Failure::failed(not_done("the cluster drew no epoch for them".to_owned())).next(
-                "repeat the command as a new request; it needs feature level 4, which `tenure cluster` shows",
-            ));
+            return Err(Failure::failed(not_done("the cluster drew no epoch for them".to_owned()))
+                .next("repeat the command as a new request"));
         };
         if self.highest >= epoch.get() {
             let why =

@@ -17,8 +17,6 @@ use crate::render::shown;
 /// A cluster that is down is reported long before the timeout of a request.
 const CONNECT_MS_MAX: u64 = 20_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// The feature level that has the calls.
-const LEVEL: u32 = 6;
 
 pub(super) struct Remote {
     cluster: Cluster,
@@ -127,16 +125,11 @@ impl Remote {
             self.cluster.client.call(Repeat::Safe, self.cluster.timeout, |channel| async move {
                 let mut nodes = Nodes::open(channel.clone());
                 let status = nodes.status(v1::ClusterStatusRequest { local: false }).await;
-                status.map(|status| (channel, status.get_ref().feature_level))
+                status.map(|_| channel)
             });
 
         match Box::pin(probe).await {
-            Ok((channel, level)) if level >= LEVEL => Ok(channel),
-            Ok(_) => {
-                let problem = format!("this requires feature level {LEVEL}");
-                let next = "upgrade all nodes, or name the database with --database";
-                Err(Failure::refused(ErrorCode::Unsupported, problem).next(next))
-            }
+            Ok(channel) => Ok(channel),
             Err(error) => Err(Box::pin(self.cluster.explained(&error, true)).await),
         }
     }

@@ -98,7 +98,7 @@ impl Route {
         }
     }
 
-    /// The database, given the name that a response has `reported`. `None` for a member of 0.1.6.
+    /// The database, given the name that a response has `reported`. `None` if the member does not name it.
     pub(super) fn database<'a>(&'a self, reported: &'a str) -> Option<&'a str> {
         match self.backend {
             Backend::Database(_) => Some(&self.location),

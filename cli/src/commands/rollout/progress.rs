@@ -55,7 +55,7 @@ impl Progress {
             );
         }
         if members.iter().all(|member| member.rollout.is_none()) {
-            let cause = "no member is judged: that needs a Service with second opinions on, and feature level 7";
+            let cause = "no member is judged: that needs a Service with second opinions on";
             return (Outcome::Unjudged, cause.to_owned());
         }
 

@@ -8,7 +8,6 @@ use super::Draft;
 use super::quarantine::{is_one_unit, is_paused_by_itself};
 use crate::bisection::Bisection;
 use crate::command::MemberRef;
-use crate::level::Rule;
 use crate::state::{Group, Member, PartitionState};
 use crate::{Event, State};
 
@@ -102,8 +101,9 @@ impl State {
         let is_silent = owner.is_some_and(|owner| owner.silent_until.is_some());
 
         match owner {
-            Some(_) if is_silent && self.follows(Rule::Rejoins) => left_ms.max(RECHECK_MS),
-            Some(_) if is_silent => bisection.trial_ms,
+            Some(_) if is_silent => {
+                self.old_wait_for_silent_owner_ms(bisection).unwrap_or(left_ms.max(RECHECK_MS))
+            }
             // Its owners live to report a failure.
             _ if state.failed_acquires.is_some() && !group.members.is_empty() => 0,
             Some(_) => left_ms,

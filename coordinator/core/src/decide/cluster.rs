@@ -6,14 +6,12 @@ use super::Decided;
 use super::operator::{Wish, acted, check_operator};
 use crate::command::OperatorContext;
 use crate::event::OperatorAction;
-use crate::level::Rule;
 use crate::lineage::ClusterId;
 use crate::opinion::SETTING;
 use crate::{Event, Rejection, Reply, State};
 
 impl State {
     pub(super) fn identify_cluster(&self, id: ClusterId) -> Decided {
-        self.require(Rule::ClusterId)?;
         if !self.is_founded || self.lineage.is_some() {
             let what = "a cluster receives its ID once, after it is bootstrapped".to_owned();
             return Err(Rejection::NothingToDo { what });
@@ -62,7 +60,7 @@ impl State {
     ///
     /// # Errors
     ///
-    /// A setting is unknown at this feature level, is out of range, or contradicts another.
+    /// A setting is unknown, is out of range, or contradicts another.
     pub fn changed_settings(
         &self,
         changes: &[(String, u64)],
@@ -71,7 +69,7 @@ impl State {
         let mut are_off = self.has_opinions_off;
 
         for &(ref name, value) in changes {
-            match (name == SETTING && self.supports_opinions(), value) {
+            match (name == SETTING, value) {
                 (false, _) => settings.set(name, value)?,
                 (true, 0 | 1) => are_off = value == 0,
                 (true, _) => {

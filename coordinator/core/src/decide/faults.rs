@@ -11,57 +11,23 @@ use crate::event::OperatorAction;
 use crate::fault::{Fault, LogPosition, Observation};
 use crate::home_offset::HomeOffset;
 use crate::intent::Scope;
-use crate::level::Rule;
 use crate::reply::PlannedMove;
 use crate::state::{Ownership, PartitionState};
 use crate::{Event, Rejection, Reply, State};
 
 impl State {
-    /// Whether the feature level allows faults and leader epochs in the log.
-    #[must_use]
-    pub fn stores_faults(&self) -> bool {
-        self.follows(Rule::Faults)
-    }
-
-    /// Whether the feature level allows relative resets in the log.
-    #[must_use]
-    pub fn stores_shifts(&self) -> bool {
-        self.follows(Rule::HomeOffsets)
-    }
-
     /// Whether the offsets that the owners in `group` commit in a sink are stored.
     pub(crate) fn keeps_home_offsets(&self, group: &GroupId) -> bool {
-        self.follows(Rule::HomeOffsets)
-            && self.groups.get(group).is_some_and(|group| group.settings.home != Home::Coordinator)
-    }
-
-    /// Removes from a release what nodes of the current feature level could not read, and what would not be stored.
-    pub fn fit_release(&self, group: &GroupId, release: &mut Release) {
-        if !self.keeps_home_offsets(group) {
-            release.home_offset = None;
-        }
-        if !self.supports_opinions() {
-            release.objection = None;
-        }
-        if !self.follows(Rule::SuspectRecords)
-            && let Some(fault @ Fault::SinkAt { .. }) = &mut release.failure.fault
-        {
-            *fault = Fault::Sink;
-        }
-        if !self.stores_faults() {
-            (release.position, release.failure.fault) = (None, None);
-        }
+        self.groups.get(group).is_some_and(|group| group.settings.home != Home::Coordinator)
     }
 
     /// Whether recording an observation would change the state.
     #[must_use]
     pub fn is_changed_by(&self, grant: &GrantRef, observation: Observation) -> bool {
-        self.stores_faults() && !self.observe(grant, observation).is_empty()
+        !self.observe(grant, observation).is_empty()
     }
 
     pub(super) fn record_observations(&self, observations: &[(GrantRef, Observation)]) -> Decided {
-        self.require(Rule::Faults)?;
-
         let mut seen = BTreeSet::new();
         let mut events = Vec::new();
         for (grant, observation) in observations {
@@ -135,10 +101,6 @@ impl State {
 
     /// Stores what a release reports about the log, whatever its reason.
     pub(super) fn record_release(&self, grant: &GrantRef, release: &Release, draft: &mut Draft) {
-        if !self.stores_faults() {
-            return;
-        }
-
         let (group, partition) = (&grant.group, grant.partition);
         if let Some(position) = release.position {
             draft.push(Event::PositionStored { group: group.clone(), partition, position });
@@ -148,14 +110,14 @@ impl State {
         }
     }
 
-    /// The failure to store for a release. Members of earlier releases report only a reason.
+    /// The failure to store for a release. A release may have only a reason.
     pub(super) fn failure_of(&self, group: &GroupId, release: &Release) -> Failure {
         let unnamed = Fault::Handler { record: None };
         let implied = (release.reason == ReleaseReason::HandlerFailed).then_some(unnamed);
 
         // A lock has no records that could show progress. A topic with one partition and no ID looks like a lock.
         let may_be_lock = self.resource_name(group, release.partition).is_some();
-        let is_stored = |fault: &Fault| self.stores_faults() && !(may_be_lock && *fault == unnamed);
+        let is_stored = |fault: &Fault| !(may_be_lock && *fault == unnamed);
 
         let fault = release.failure.fault.or(implied).filter(is_stored);
         Failure { fault, ..release.failure.clone() }
@@ -163,7 +125,6 @@ impl State {
 
     /// Revokes parked grants and ends back-offs. It is recorded as the `resume` that the operator sent.
     pub(super) fn retry_partitions(&self, retry: &RetryPartitions) -> Decided {
-        self.require(Rule::Faults)?;
         let RetryPartitions { operator, group: id, scope, grants } = retry;
         let (action, subject) = match scope {
             Scope::Group => (OperatorAction::ResumeGroup, String::new()),

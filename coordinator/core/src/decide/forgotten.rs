@@ -11,19 +11,11 @@ use super::{Decided, check_limit};
 use crate::command::{ChangeIntent, OperatorContext};
 use crate::event::OperatorAction;
 use crate::intent::IntentId;
-use crate::level::Rule;
 use crate::state::Group;
 use crate::{Event, Rejection, State};
 
 impl State {
-    /// Whether [`crate::Command::FenceForgotten`] exists.
-    #[must_use]
-    pub fn fences_forgotten_partitions(&self) -> bool {
-        self.follows(Rule::ForgottenFences)
-    }
-
     pub(super) fn fence_forgotten(&self, operator: &OperatorContext, id: &GroupId) -> Decided {
-        self.require(Rule::ForgottenFences)?;
         let subject = IntentId::Fence.subject();
         let wish = Wish { action: OperatorAction::Fence, group: Some(id), subject };
         if let Some(decided) = self.repeated(operator, &wish) {
@@ -65,7 +57,7 @@ impl State {
 
     /// Whether a fence has created the group, and no member has joined it yet.
     pub(super) fn awaits_settings(&self, group: &Group) -> bool {
-        self.fences_forgotten_partitions()
+        !self.old_group_always_has_settings()
             && group.members.is_empty()
             && group.tombstones.is_empty()
             && group.topics.is_empty()

@@ -7,7 +7,6 @@ use tenure_model::{MemberId, Partition};
 use super::Draft;
 use crate::command::{JoinGroup, MemberRef};
 use crate::intent::{IntentId, Scope, lift};
-use crate::level::Rule;
 use crate::loss::{Ended, Loss};
 use crate::state::{Group, Member};
 use crate::{Event, State};
@@ -16,12 +15,6 @@ use crate::{Event, State};
 const RELAPSE_TTLS: u64 = 2;
 
 impl State {
-    /// Whether a join may name the membership that it follows, and ask to be replaced early.
-    #[must_use]
-    pub fn supports_rejoins(&self) -> bool {
-        self.follows(Rule::Rejoins)
-    }
-
     /// Ends a membership whose lease has expired, and quarantines what may have crashed it.
     pub(super) fn lose_member(
         &self,
@@ -32,7 +25,7 @@ impl State {
         let first = draft.events.len();
         self.quarantine(named, (group, member), draft);
         let effects = &draft.events[first..];
-        let loss = self.supports_rejoins().then(|| Loss {
+        let loss = Loss {
             secret: member.secret,
             predecessor: self.recent_predecessor(&named.member, (group, member)).cloned(),
             successor: None,
@@ -40,11 +33,11 @@ impl State {
             has_moved_search: effects
                 .iter()
                 .any(|event| matches!(event, Event::BisectionChanged { .. })),
-        });
+        };
 
         let (group, member) = (named.group.clone(), named.member.clone());
         draft.push(Event::MemberExpired { group: group.clone(), member: member.clone() });
-        draft.events.extend(loss.map(|loss| Event::LossRecorded { group, member, loss }));
+        draft.push(Event::LossRecorded { group, member, loss });
     }
 
     /// The membership that the process of `name` lost shortly before.

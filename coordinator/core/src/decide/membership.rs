@@ -13,25 +13,12 @@ use super::{Decided, Draft, Verdict, check_limit};
 use crate::command::{JoinGroup, LeaveGroup, MemberRef, ReportTopics, SilentMember, TopicReport};
 use crate::continuity::fences_everything;
 use crate::event::{FreeCause, MemberJoined};
-use crate::level::Rule;
 use crate::state::{Group, Member};
 use crate::{Context, Event, Rejection, Reply, State};
 
 impl State {
     pub(super) fn join_group(&self, context: Context, join: &JoinGroup) -> Decided {
-        check_join(join, self.supports_patterns())?;
-        if join.continues {
-            self.require(Rule::Continuity)?;
-        }
-        if join.follows.is_some() || join.silence_max_ms.is_some() {
-            self.require(Rule::Rejoins)?;
-        }
-        if join.selection.is_some() || join.drain_ms.is_some() {
-            self.require(Rule::SecondOpinions)?;
-        }
-        if join.declared_types.is_some() {
-            self.require(Rule::Rollouts)?;
-        }
+        check_join(join)?;
         let existing = self.groups.get(&join.group).map(AsRef::as_ref);
         let mut draft = Draft::default();
         let settings = || {
@@ -86,9 +73,6 @@ impl State {
     }
 
     pub(super) fn report_topics(&self, report: &ReportTopics) -> Decided {
-        if !report.patterns.is_empty() || !report.deleted.is_empty() {
-            self.require(Rule::Patterns)?;
-        }
         let (group, _) = self.member(&report.group, &report.member)?;
         let mut draft = Draft::default();
         let reports =
@@ -193,7 +177,6 @@ impl State {
     }
 
     pub(super) fn announce_stop(&self, group: &GroupId, member: &MemberId) -> Decided {
-        self.require(Rule::Continuity)?;
         self.member(group, member)?;
 
         let mut draft = Draft::default();
@@ -230,7 +213,7 @@ impl State {
             check_return_length(returning_within_ms)?;
             let all = member.owned.iter();
             free_all((&named.group, group), &named.member, all, FreeCause::Expired, draft);
-            if self.follows(Rule::Bisection) {
+            if !self.old_reservation_is_no_loss() {
                 self.quarantine(named, (group, member), draft);
             }
             keep_place((&named.group, group), &named.member, member, returning_within_ms, draft);
@@ -388,12 +371,10 @@ fn check_member_epoch(
 }
 
 /// Checks what the state must never take in, whoever checked before.
-fn check_join(join: &JoinGroup, may_be_empty: bool) -> Verdict {
+fn check_join(join: &JoinGroup) -> Verdict {
     check_limit("topics in the subscription", join.topics.len(), SUBSCRIPTION_TOPICS_MAX)?;
     check_limit("bytes in client", join.client.len(), REASON_BYTES_MAX)?;
-    let problem = if join.topics.is_empty() && !may_be_empty {
-        "topics is empty: name at least one".to_owned()
-    } else if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&join.ttl_ms) {
+    let problem = if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&join.ttl_ms) {
         format!("ttl_ms is {}: use {TTL_MS_MIN} to {TTL_MS_MAX}", join.ttl_ms)
     } else if join.heartbeat_interval_ms == 0 || join.heartbeat_interval_ms > join.ttl_ms / 3 {
         format!(

@@ -15,7 +15,7 @@ mod opinions;
 pub(crate) mod ownership;
 mod patterns;
 mod prepare;
-mod quarantine;
+pub(crate) mod quarantine;
 mod quotas;
 mod resets;
 mod target;

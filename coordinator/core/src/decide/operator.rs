@@ -15,7 +15,6 @@ use super::{Decided, Draft, Verdict, check_limit};
 use crate::command::{EvictMember, MovePartition, OperatorContext, RebalanceGroup};
 use crate::event::{FreeCause, OperatorAction};
 use crate::intent::{Intent, IntentId, Scope, lift};
-use crate::level::Rule;
 use crate::reply::PlannedMove;
 use crate::state::Member;
 use crate::{Command, Event, Rejection, Reply, State};
@@ -244,9 +243,8 @@ impl State {
 
     /// The earlier answer to the same request, if it is remembered. The same id with another wish is refused.
     pub(super) fn repeated(&self, operator: &OperatorContext, wish: &Wish<'_>) -> Option<Decided> {
-        let is_shared = !self.follows(Rule::GroupRequests);
         let mut with_id = self.operations.iter().rev().filter(|op| op.request == operator.request);
-        let earlier = with_id.find(|op| is_shared || op.group.as_ref() == wish.group)?;
+        let earlier = with_id.find(|op| op.group.as_ref() == wish.group)?;
 
         let before = Wish {
             action: earlier.action,
@@ -254,12 +252,6 @@ impl State {
             subject: earlier.subject.clone(),
         };
         if before != *wish {
-            // The caller may have no right to see the other group.
-            let before = if wish.group.is_none() || before.group == wish.group {
-                before.to_string()
-            } else {
-                "outside this group".to_owned()
-            };
             return Some(Err(Rejection::Invalid {
                 what: format!(
                     "request id {} was used for another request ({before}): use a new ID",

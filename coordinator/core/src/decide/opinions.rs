@@ -5,7 +5,6 @@ use tenure_model::{GroupEpoch, GroupId, MemberId, Partition};
 use super::operator::{Wish, acted, check_operator};
 use super::{Decided, Draft};
 use crate::command::OperatorContext;
-use crate::level::Rule;
 use crate::opinion::{Finding, Objection, Outcome, Trial};
 use crate::rollout::Override;
 use crate::state::Group;
@@ -14,8 +13,6 @@ use crate::{Event, Reply, State};
 impl State {
     /// Ignores the findings that no longer apply. The leader derives the next ones from the state.
     pub(super) fn record_findings(&self, findings: &[(GroupId, MemberId, Finding)]) -> Decided {
-        self.require(Rule::SecondOpinions)?;
-
         let mut draft = Draft::default();
         for (id, member, finding) in findings {
             let group = self.groups.get(id).filter(|group| group.halt.is_none());
@@ -34,7 +31,6 @@ impl State {
         id: &GroupId,
         decision: Override,
     ) -> Decided {
-        self.require(Rule::Rollouts)?;
         let wish = Wish { action: decision.action(), group: Some(id), subject: String::new() };
         if let Some(decided) = self.repeated(operator, &wish) {
             return decided;
@@ -77,7 +73,7 @@ impl State {
             Finding::Retested => is_drained,
             Finding::Cleared => member.verdict().is_some(),
             Finding::Settled | Finding::Accepted => member.is_new(),
-            Finding::Hung => self.supports_rollouts(),
+            Finding::Hung => true,
         }
     }
 }

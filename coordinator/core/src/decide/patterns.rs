@@ -16,17 +16,10 @@ use tenure_model::{Partition, PartitionIndex, TopicId, TopicName};
 
 use super::Draft;
 use crate::command::{ReportTopics, TopicReport};
-use crate::level::Rule;
 use crate::state::{Group, Ownership, Topic};
 use crate::{Event, State};
 
 impl State {
-    /// Whether reports may have patterns and deleted topics, and a subscription may be empty.
-    #[must_use]
-    pub fn supports_patterns(&self) -> bool {
-        self.follows(Rule::Patterns)
-    }
-
     /// Retires the deleted topics of a report, and removes those whose retention has passed.
     pub(super) fn retire_deleted(&self, report: &ReportTopics, group: &Group, draft: &mut Draft) {
         let reported: BTreeSet<&TopicName> = report.topics.iter().map(|one| &one.topic).collect();

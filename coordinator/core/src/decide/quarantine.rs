@@ -14,7 +14,6 @@ use crate::command::MemberRef;
 use crate::event::FreeCause;
 use crate::history::PastGrant;
 use crate::intent::{Intent, IntentId, Scope};
-use crate::level::Rule;
 use crate::loss::Ended;
 use crate::state::{Group, Member, PartitionState};
 
@@ -42,28 +41,38 @@ impl State {
         if ended.len() < before {
             return;
         }
-        let mut suspects = self.lost_with(&last.member, (group, member));
-        suspects.retain(|partition| {
-            let state = group.partitions.get(partition);
-            state.is_some_and(|state| self.has_ended(group, state, &ended))
-        });
-        let bisects = self.follows(Rule::Bisection);
-        if bisects {
-            suspects.retain(|suspect| is_paused_by_itself(group, *suspect));
-        }
+        let suspects = self
+            .old_suspects((group, member), &ended)
+            .unwrap_or_else(|| self.suspects(&last.member, (group, member), &ended));
 
         let Some(&suspect) = suspects.first() else { return };
         if !is_one_unit(group, &suspects) {
-            if bisects {
-                self.start_bisection(&last.group, (group, member), suspects, draft);
-            }
-        } else if is_paused_by_itself(group, suspect) {
-            let last_name = &last.member;
-            let reason =
-                format!("the last {owners} members that were lost all had it, {last_name} last");
-            let duration_ms = self.quarantine_ms(group, &group.partitions[&suspect], before);
-            self.pause_suspect((&last.group, group), suspect, reason, duration_ms, draft);
+            return self.start_bisection(&last.group, (group, member), suspects, draft);
         }
+
+        let last_name = &last.member;
+        let reason =
+            format!("the last {owners} members that were lost all had it, {last_name} last");
+        let duration_ms = self
+            .old_quarantine_ms()
+            .unwrap_or_else(|| self.quarantine_ms(group, &group.partitions[&suspect], before));
+        self.pause_suspect((&last.group, group), suspect, reason, duration_ms, draft);
+    }
+
+    /// The partitions that may be paused, and that were lost with `member` and with all of `ended`.
+    fn suspects(
+        &self,
+        name: &MemberId,
+        (group, member): (&Group, &Member),
+        ended: &[Ended<'_>],
+    ) -> BTreeSet<Partition> {
+        let mut suspects = self.lost_with(name, (group, member));
+        suspects.retain(|partition| {
+            let state = group.partitions.get(partition);
+            state.is_some_and(|state| self.has_ended(state, ended))
+                && is_paused_by_itself(group, *partition)
+        });
+        suspects
     }
 
     pub(super) fn pause_suspect(
@@ -99,33 +108,20 @@ impl State {
     }
 
     /// Whether all of `processes` were lost with a partition, in a row and not long ago.
-    fn has_ended(&self, group: &Group, state: &PartitionState, processes: &[Ended<'_>]) -> bool {
-        let lost: Option<Vec<&PastGrant>> = if self.supports_rejoins() {
-            processes.iter().map(|process| process.grant_of(state)).collect()
-        } else {
-            let names = || processes.iter().map(|process| process.member);
-            let lost = group.lost_owners(state, processes.len());
-            lost.filter(|lost| lost.iter().map(|grant| &grant.member).eq(names()))
-        };
-        let Some(lost) = lost else { return false };
+    fn has_ended(&self, state: &PartitionState, processes: &[Ended<'_>]) -> bool {
+        let lost: Option<Vec<&PastGrant>> =
+            processes.iter().map(|process| process.grant_of(state)).collect();
+        lost.is_some_and(|lost| self.owned_ms(state, &lost) <= self.settings.quarantine_window_ms)
+    }
 
-        let first = lost.last().map_or(state.granted, |grant| grant.granted);
-        let elapsed_ms = if self.follows(Rule::GrowingQuarantine) {
-            // Time in quarantine does not count.
-            let current_ms = self.now.0.saturating_sub(state.granted.time.0);
-            lost.iter().copied().map(duration_ms).fold(current_ms, u64::saturating_add)
-        } else {
-            self.now.0.saturating_sub(first.time.0)
-        };
-        elapsed_ms <= self.settings.quarantine_window_ms
+    /// How long the `lost` grants and the current one have lasted together. Time in quarantine does not count.
+    pub(crate) fn owned_ms(&self, state: &PartitionState, lost: &[&PastGrant]) -> u64 {
+        let current_ms = self.now.0.saturating_sub(state.granted.time.0);
+        lost.iter().copied().map(duration_ms).fold(current_ms, u64::saturating_add)
     }
 
     /// The duration of a quarantine. The first one follows `threshold` lost owners before the present one.
     fn quarantine_ms(&self, group: &Group, state: &PartitionState, threshold: usize) -> u64 {
-        if !self.follows(Rule::GrowingQuarantine) {
-            return self.settings.quarantine_ms;
-        }
-
         let newest_first = state.past.iter().flat_map(|past| past.grants.iter().rev());
         let lost = newest_first.take_while(|grant| {
             grant.cause == FreeCause::Expired
@@ -146,13 +142,13 @@ const fn duration_ms(grant: &PastGrant) -> u64 {
 }
 
 /// Whether all of `partitions` have one owner, because their topics are co-partitioned.
-pub(super) fn is_one_unit(group: &Group, partitions: &BTreeSet<Partition>) -> bool {
+pub(crate) fn is_one_unit(group: &Group, partitions: &BTreeSet<Partition>) -> bool {
     let mut others = partitions.iter();
     others.next().is_none_or(|first| others.all(|other| group.is_unit(*first, *other)))
 }
 
 /// Locks and schedules have no records that could end anybody. What an operator has paused stays as he wants it.
-pub(super) fn is_paused_by_itself(group: &Group, partition: Partition) -> bool {
+pub(crate) fn is_paused_by_itself(group: &Group, partition: Partition) -> bool {
     let topic = group.topics.get(&partition.topic_id);
     topic.is_some_and(|topic| topic.frozen_by.is_none() && !topic.is_resource(partition.topic_id))
         && !group.is_fenced()

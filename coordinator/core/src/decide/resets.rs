@@ -10,19 +10,12 @@ use super::ownership::find_partition;
 use super::{Decided, Draft, check_limit};
 use crate::command::{AdvanceReset, ResetOffsets};
 use crate::event::OperatorAction;
-use crate::level::Rule;
 use crate::reply::PlannedMove;
 use crate::reset::{OffsetReset, ResetStage};
 use crate::state::{Group, Ownership, PartitionState};
 use crate::{Event, Rejection, Reply, State};
 
 impl State {
-    /// Whether the feature level has the rules for dead letters.
-    #[must_use]
-    pub fn supports_letters(&self) -> bool {
-        self.follows(Rule::Letters)
-    }
-
     pub(super) fn reset_offsets(&self, reset: &ResetOffsets) -> Decided {
         let ResetOffsets { operator, group: id, partitions, shift } = reset;
         let wish = Wish {
@@ -34,9 +27,6 @@ impl State {
             return decided;
         }
         check_operator(operator)?;
-        if shift.is_some() {
-            self.require(Rule::HomeOffsets)?;
-        }
         let group = self.group(id)?;
         check_limit("partitions in one request", partitions.len(), REQUEST_PARTITIONS_MAX)?;
         let last = if partitions.is_empty() { last_reset(id, group)? } else { Vec::new() };
@@ -96,7 +86,7 @@ impl State {
             if state.is_backing_off() || state.divergence.is_some() {
                 draft.push(Event::BackoffEnded { group: id.clone(), partition: *partition });
             }
-            crate::legacy::follow_reset(id, group, *partition, &mut draft);
+            crate::old_rules::replan_for_secretless_target(id, group, *partition, &mut draft);
             let next = group.target.get(partition);
             moves.push(PlannedMove {
                 partition: *partition,
@@ -127,7 +117,7 @@ impl State {
                 return Err(Rejection::NothingToDo { what });
             }
         };
-        let is_kept = *is_kept && found.is_none() && self.supports_letters();
+        let is_kept = *is_kept && found.is_none();
         let events = reset.map(|reset| Event::OffsetResetChanged {
             group: group.clone(),
             partition: *partition,

@@ -13,7 +13,6 @@ use tenure_model::{GroupId, MemberId, TopicId, TopicName};
 
 use super::Draft;
 use crate::command::TopicReport;
-use crate::level::Rule;
 use crate::state::{Group, Topic};
 use crate::{Event, State};
 
@@ -26,7 +25,7 @@ impl State {
         reports: &[TopicReport],
         draft: &mut Draft,
     ) -> Vec<TopicReport> {
-        let Some(group) = self.groups.get(id).filter(|_| self.follows(Rule::TopicIdentity)) else {
+        let Some(group) = self.groups.get(id).filter(|_| !self.old_topic_ids_are_trusted()) else {
             return reports.to_vec();
         };
 

@@ -84,7 +84,7 @@ fn joins_that_contradict_the_group_name_the_setting() {
 fn joins_out_of_range_are_refused() {
     check(
         "
-        join ann wants nothing -> no: topics is empty: name at least one
+        join ann wants nothing -> no: this requires feature level 5: upgrade all nodes
         join ann ttl 299 heartbeat 1 -> no: ttl_ms is 299: use 300 to 3600000
         join ann ttl 900 heartbeat 301 -> no: heartbeat_interval_ms is 301: use 1 to 300, a third of ttl_ms
         join ann heartbeat 0 -> no: heartbeat_interval_ms is 0: use 1 to 3333, a third of ttl_ms

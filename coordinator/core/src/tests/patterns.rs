@@ -99,5 +99,5 @@ fn patterns_and_empty_subscriptions_need_level_5() {
     let mut run = Run::at_level(4, "join ann");
 
     assert!(run.line("matches ann 1:t=2").contains("requires feature level 5"));
-    assert!(run.line("join bob wants nothing").contains("topics is empty"));
+    assert!(run.line("join bob wants nothing").contains("requires feature level 5"));
 }

@@ -13,7 +13,7 @@ use crate::access::Call;
 use crate::grpc::Services;
 use crate::views::heard::LEADER_WAIT;
 
-/// Metadata key of a query that a node makes in its own name. The receiver answers it, so that no query goes round while
+/// Metadata key of a query that a node has passed on. The receiver answers it, so that no query goes round while
 /// nodes disagree on the leader.
 const FORWARDED: &str = "tenure-forwarded";
 
@@ -37,7 +37,7 @@ impl Services {
         let Some(address) = leader else { return Ok(None) };
         let shared = &self.0.query_channel;
         let Some(channel) = shared.get(&address, self.0.dial.as_ref()) else { return Ok(None) };
-        let Some(relay) = self.relay_over(channel.clone(), call) else { return Ok(None) };
+        let Some(relay) = self.relay_over(channel, call) else { return Ok(None) };
 
         let send = |relay| {
             let mut query = Request::new(request.get_ref().clone());
@@ -54,11 +54,10 @@ impl Services {
             }
 
             match outcome {
-                // A leader of release 0.1.4 answers this node, which has authorized the caller.
                 Err(status) if is_rejected(&status) => {
-                    // The leader may also have refused a certificate, and only a new connection presents the next one.
+                    // The leader may have refused a certificate, and only a new connection presents the next one.
                     shared.discard();
-                    Ok(send(Relay::own(channel)).await.ok())
+                    Ok(None)
                 }
                 Err(mut status) if refuses_caller(&status) => {
                     status.metadata_mut().remove(ACCEPTED);

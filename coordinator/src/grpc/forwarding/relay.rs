@@ -30,15 +30,9 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(in crate::grpc) struct Relay {
     channel: Channel,
-    /// The path, and the identity of the caller. `None`: this node calls in its own name.
-    on_behalf: Option<(Uri, HeaderMap)>,
-}
-
-impl Relay {
-    /// Calls in the name of this node.
-    pub(super) const fn own(channel: Channel) -> Self {
-        Self { channel, on_behalf: None }
-    }
+    path: Uri,
+    /// The identity of the caller.
+    identity: HeaderMap,
 }
 
 impl Service<Request<Body>> for Relay {
@@ -51,15 +45,13 @@ impl Service<Request<Body>> for Relay {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        if let Some((path, identity)) = self.on_behalf.clone() {
-            *request.uri_mut() = path;
-            request.headers_mut().extend(identity);
-        }
+        *request.uri_mut() = self.path.clone();
+        request.headers_mut().extend(self.identity.clone());
         self.channel.call(request)
     }
 }
 
-/// Whether the leader has refused the forwarding itself: it is of an earlier release, or does not accept this node.
+/// Whether the leader has refused the forwarding itself: it lacks the method, or does not accept this node.
 pub(super) fn is_rejected(status: &Status) -> bool {
     let codes = [Code::Unimplemented, Code::PermissionDenied, Code::Unauthenticated];
     codes.contains(&status.code()) && !status.metadata().contains_key(ACCEPTED)
@@ -95,8 +87,8 @@ impl Services {
     /// As [`Self::relay`], on a given connection.
     pub(super) fn relay_over(&self, channel: Channel, call: &Call) -> Option<Relay> {
         let path = format!("{PATH}{}", call.forwardable()?.name()).parse().ok()?;
-        let on_behalf = Some((path, call.forwarding_headers(self.0.settings.node)));
-        Some(Relay { channel, on_behalf })
+        let identity = call.forwarding_headers(self.0.settings.node);
+        Some(Relay { channel, path, identity })
     }
 
     /// A new channel, which connects at its first call.

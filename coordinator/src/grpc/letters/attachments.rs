@@ -27,8 +27,6 @@ pub(in crate::grpc) struct Attachments {
 pub(super) struct Attachment {
     pub(super) member: MemberId,
     pub(super) jobs: mpsc::Sender<Job>,
-    /// False for a member of 0.1.6, which orders the batches of a change by the text of their IDs.
-    pub(super) keeps_order: bool,
     failure_count: u64,
 }
 
@@ -65,14 +63,9 @@ impl Attachments {
     }
 
     /// Replaces an earlier stream of the member, which then ends.
-    pub(super) fn attach(
-        &self,
-        group: &GroupId,
-        member: MemberId,
-        keeps_order: bool,
-    ) -> mpsc::Receiver<Job> {
+    pub(super) fn attach(&self, group: &GroupId, member: MemberId) -> mpsc::Receiver<Job> {
         let (jobs, queue) = mpsc::channel(JOBS_MAX);
-        let attached = Attachment { member: member.clone(), jobs, keeps_order, failure_count: 0 };
+        let attached = Attachment { member: member.clone(), jobs, failure_count: 0 };
         self.members.lock().entry(group.clone()).or_default().insert(member, attached);
         queue
     }
@@ -81,7 +74,7 @@ impl Attachments {
     pub(super) fn select(&self, state: &State, group: &GroupId) -> Option<Attachment> {
         let members = self.members.lock();
         let usable = members.get(group)?.values().filter(|each| each.is_usable(state, group));
-        usable.min_by_key(|each| (!each.keeps_order, each.failure_count)).cloned()
+        usable.min_by_key(|each| each.failure_count).cloned()
     }
 
     pub(super) fn note_failure(&self, group: &GroupId, member: &MemberId) {

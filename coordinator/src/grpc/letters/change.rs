@@ -5,14 +5,12 @@
 
 use tenure_core::Command;
 use tenure_core::command::LetterChange;
-use tenure_model::letters::BATCH_MAX;
 use tenure_model::{ErrorCode, GroupId, RequestId};
 use tenure_proto::convert::name;
 use tenure_proto::v1;
 use tonic::{Request, Status};
 
 use super::attachments::Attachment;
-use super::dispatch::unsupported;
 use super::requests;
 use crate::access::Call;
 use crate::error::{CallError, unexpected};
@@ -39,7 +37,7 @@ impl Services {
         let action = change.action().as_str();
         call.describe(action, &subject, format!("request {id}"));
 
-        // The members of two releases do not understand each other's `last_id`, so one member runs all batches.
+        // Only its author interprets a `last_id`, so one member runs all batches.
         let member = self.attached_member(&group, Some(change)).await?;
         let count = v1::LetterBatch {
             selection: Some(selection.clone()),
@@ -50,9 +48,6 @@ impl Services {
         };
         let v1::LetterBatchResult { changed, left, skipped, as_of_unix_ms, database, .. } =
             self.run_letter_batch(&group, &member, count.clone()).await?;
-        if !member.keeps_order {
-            check_for_earlier_release(change, changed)?;
-        }
 
         let preview = v1::ChangeLettersResponse {
             request_id: id.to_string(),
@@ -136,19 +131,6 @@ impl Services {
         let task = v1::LetterTask { list: None, batch: Some(batch) };
         let result = Box::pin(self.run_letter_task(group, member, task)).await?;
         result.batch.ok_or_else(|| unexpected("change of letters"))
-    }
-}
-
-/// Refuses a change of `count` records that a member of 0.1.6 would get wrong.
-fn check_for_earlier_release(change: LetterChange, count: u64) -> Result<(), CallError> {
-    match change {
-        LetterChange::Undo => {
-            Err(unsupported("members of 0.1.6 cannot take back a retry: upgrade the service"))
-        }
-        LetterChange::Retry if count > BATCH_MAX as u64 => Err(unsupported(&format!(
-            "members of 0.1.6 reorder a retry of more than {BATCH_MAX} records: upgrade the service, select fewer"
-        ))),
-        LetterChange::Retry | LetterChange::Discard => Ok(()),
     }
 }
 

@@ -86,12 +86,6 @@ impl Services {
 
 fn check_group(state: &State, id: &GroupId, change: Option<LetterChange>) -> Result<(), CallError> {
     let group = state.group(id)?;
-    if !state.supports_letters() {
-        return Err(unsupported("this requires feature level 6: upgrade all nodes"));
-    }
-    if change.is_some_and(|change| !state.supports_change(change)) {
-        return Err(unsupported("this requires feature level 7: upgrade all nodes"));
-    }
     if group.members.is_empty() {
         return Err(unsupported(&format!("{id} has no members: start its service")));
     }
@@ -114,11 +108,11 @@ fn check_home(state: &State, group: &GroupId) -> Result<(), CallError> {
 
 fn no_member(group: &GroupId) -> CallError {
     unsupported(&format!(
-        "no member of {group} serves dead letters: check that its service runs and is newer than 0.1.5"
+        "no member of {group} serves dead letters: check that its service runs and is of 0.1.7 or later"
     ))
 }
 
-pub(super) fn unsupported(advice: &str) -> CallError {
+fn unsupported(advice: &str) -> CallError {
     let message = format!("{advice}, or run `tenure letters` with --database on PostgreSQL");
     CallError::new(ErrorCode::Unsupported, message)
 }

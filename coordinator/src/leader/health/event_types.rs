@@ -110,7 +110,7 @@ impl TypeTracker {
             return false;
         }
 
-        // A member of 0.1.6 has no selection, and never acknowledges one.
+        // A plain consumer has no selection, and never acknowledges one.
         let is_unaware = |(other, record): (&MemberId, &Member)| {
             record.selection_id.is_some_and(|id| Some(id) != member.selection_id)
                 && record.absence.is_none()

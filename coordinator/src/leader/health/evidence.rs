@@ -360,7 +360,7 @@ impl Evidence {
                 let witness = (&trial.witness, group.members.get(&trial.witness));
                 self.stalls.at(trial.partition, record).note_trial(lender, witness, outcome);
 
-                // A member of 0.1.6 can end a trial of speed here too, at a record that only the lender selects.
+                // A member that declares no event types can end a trial of speed here too, at a record that only the lender selects.
                 member.next_speed_trial_at = now.after(SPEED_TRIAL_GAP_MS);
             }
         }

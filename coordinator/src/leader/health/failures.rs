@@ -69,7 +69,7 @@ fn next(known: Option<Failure>, held: &Held, call_ms: u64, now: ClusterTime) -> 
         Fault::Sink | Fault::Source | Fault::LogDiverged(_) => return known,
     };
 
-    // A member of 0.1.6 counts no attempts, so each of its heartbeats stands for one.
+    // If a member counts no attempts, each of its heartbeats stands for one.
     let unchanged =
         known.filter(|known| known.run_count == held.failed_runs && known.run_count > 0);
     Some(Failure {

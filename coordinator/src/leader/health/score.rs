@@ -53,7 +53,7 @@ impl Score {
         if !is_new {
             past.latest = past.latest + sum;
         }
-        // A member of 0.1.6 reports no totals.
+        // A member may report no totals.
         let handled = later.handled.saturating_sub(earlier.handled) as f64;
         self.failures.records += sum.records.max(handled);
         self.setbacks += sum.setbacks;

@@ -113,7 +113,7 @@ impl Evidence {
         verdict.until.is_some() || !self.members.get(name).is_some_and(is_proven)
     }
 
-    /// As `HeartbeatAnswer.is_failing`, which is also the gate of a member of 0.1.6.
+    /// As `HeartbeatAnswer.is_failing`, which is also the gate of a member that declares no event types.
     pub(super) fn is_failing(&self, name: &MemberId, group: &Group, now: ClusterTime) -> bool {
         let Some(record) = group.members.get(name) else { return false };
         let mut loans = record.loans().filter_map(|(partition, _)| self.stalls.0.get(partition));

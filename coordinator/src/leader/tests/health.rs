@@ -2,7 +2,6 @@
 
 use tenure_core::command::{Failure, Release, ReleasePartitions, ReleaseReason};
 use tenure_core::fault::{Divergence, Observation};
-use tenure_core::level::NEWEST;
 use tenure_model::NextOffset;
 
 use super::super::member_status::Held;
@@ -12,9 +11,7 @@ use crate::leader::concern::Concern;
 use tenure_core::fault::Fault;
 
 fn rig() -> Rig {
-    let mut rig = Rig::of(&Shape { member_count: 3, ..SHAPE });
-    rig.apply(&Command::RaiseFeatureLevel { level: NEWEST });
-    rig
+    Rig::of(&Shape { member_count: 3, ..SHAPE })
 }
 
 fn heartbeat(rig: &Rig, session: SessionId) -> Heartbeat {

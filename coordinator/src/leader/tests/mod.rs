@@ -10,7 +10,9 @@ use tenure_core::command::{
     AcknowledgeAcquired, Context, InstallTarget, JoinGroup, MovePartition, OperatorContext,
     TopicReport,
 };
+use tenure_core::level::NEWEST;
 use tenure_core::{Applied, Command};
+use tenure_model::Home;
 use tenure_model::{
     ClusterSettings, GroupSettings, LeaseSettings, MemberEpoch, PartitionIndex, SinkSetting,
     Timestamp, TopicId,
@@ -101,14 +103,9 @@ impl Rig {
     }
 
     fn of(shape: &Shape) -> Self {
-        let mut state = State { settings: initial(), is_founded: true, ..State::default() };
-        let mut home = tenure_model::Home::Coordinator;
-        if shape.continues {
-            (state.level, home) = (tenure_model::FeatureLevel(3), tenure_model::Home::Sink);
-        }
-        if shape.silence_max_ms.is_some() {
-            state.level = tenure_model::FeatureLevel(4);
-        }
+        let mut state =
+            State { level: NEWEST, settings: initial(), is_founded: true, ..State::default() };
+        let home = if shape.continues { Home::Sink } else { Home::Coordinator };
         let mut apply = |command: Command| {
             let context = Context { index: Index(state.applied.0 + 1), ..Context::default() };
             let applied = state.apply(context, &command);

@@ -84,10 +84,6 @@ impl Known<'_> {
 
     /// Whether a skip stores its record; `None` if the members differ, or have not all reported.
     pub(in crate::views) fn keeps_skipped_records(&self) -> Option<bool> {
-        if !self.state.supports_letters() {
-            return Some(false);
-        }
-
         // Without a database, only a service with a dead-letter topic keeps records.
         let has_topic = || self.heard.work(self.id).any(|work| work.keeps_skipped_records);
         if self.group.settings.home != Home::Sink && !has_topic() {

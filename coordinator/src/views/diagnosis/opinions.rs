@@ -131,7 +131,7 @@ impl Known<'_> {
         if self.state.has_opinions_off {
             "the cluster setting second_opinion=0 allows no second opinion"
         } else if owner.is_some_and(|owner| owner.standing.is_none()) {
-            "its owner gets no second opinion (TENURE_SECOND_OPINION=off, a plain consumer, or an older member or cluster)"
+            "its owner gets no second opinion (TENURE_SECOND_OPINION=off, or a plain consumer)"
         } else {
             obstacle_text(Obstacle::Off)
         }

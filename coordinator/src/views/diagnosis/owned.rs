@@ -115,7 +115,7 @@ impl Known<'_> {
     }
 
     fn fix_unreadable(&self, name: &str, held: &Held) -> String {
-        // A member of an earlier release does not classify a truncation.
+        // A custom source may report a truncation as an ordinary error.
         if held.end_offset.is_some_and(|end| end < held.position) {
             return self.of_divergence(name, Divergence { offset: None }).next;
         }

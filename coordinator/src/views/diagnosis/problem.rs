@@ -48,7 +48,6 @@ problems! {
     PauseUnconfirmed = "pause-unconfirmed",
     NoMembers = "no-members",
     NoSubscriber = "no-subscriber",
-    ClientTooOld = "client-too-old",
     AllDrained = "all-drained",
     AllCordoned = "all-cordoned",
     AllFull = "all-full",

@@ -135,10 +135,10 @@ impl Known<'_> {
         } else {
             let (name, _) = outsider.filter(|_| texts().any(|text| !text.is_empty()))?;
             let cause = format!(
-                "{} runs Tenure 0.1.6 or earlier, and skips what it does not select",
+                "{} declares no event types, and skips what it does not select",
                 self.who(name)
             );
-            (cause, "upgrade all members before a new type is produced")
+            (cause, "replace that member with a current `Service` before a new type is produced")
         };
         let cause = format!("new event types are unprotected: {cause}");
         Some(Diagnosis::new(Problem::TypesUnprotected, cause, next))

@@ -351,7 +351,7 @@ const CASES: &[Case] = &[
         Problem::TypesUnprotected,
         "the handlers' conditions exceed 16384 bytes",
     ),
-    (|scene| scene.declare("[]"), Problem::TypesUnprotected, "bob runs Tenure 0.1.6 or earlier"),
+    (|scene| scene.declare("[]"), Problem::TypesUnprotected, "bob declares no event types"),
     (
         |scene| {
             let last_absorbed = "no VAT rate".to_owned();
@@ -760,15 +760,6 @@ const CASES: &[Case] = &[
         },
         Problem::NoSubscriber,
         "no member of group billing reads orders",
-    ),
-    (
-        |scene| {
-            scene.free();
-            scene.intend(IntentId::Fence);
-            scene.ann().secret = tenure_core::legacy::NO_SECRET;
-        },
-        Problem::ClientTooOld,
-        "(ann) would ignore the pending fence",
     ),
     (
         |scene| {

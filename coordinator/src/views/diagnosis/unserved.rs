@@ -1,7 +1,6 @@
 //! Rows in the database of a group that no process serves.
 
 use tenure_model::GroupId;
-use tenure_model::letters::SKIPPED_SUFFIX;
 use tenure_proto::v1;
 
 use super::work::is_stopped;
@@ -34,11 +33,8 @@ impl Known<'_> {
         all.sort_by_key(|rows| key(rows));
         all.dedup_by_key(|rows| key(rows));
 
-        let group_of = |rows: &v1::StoredRows| {
-            // Members of 0.1.5 take the skipped records of a group for the rows of another.
-            let name = rows.group.trim_end_matches(SKIPPED_SUFFIX);
-            self.state.groups.get(&GroupId::new(name).ok()?)
-        };
+        let group_of =
+            |rows: &v1::StoredRows| self.state.groups.get(&GroupId::new(&rows.group).ok()?);
         all.retain(|rows| {
             if rows.group == self.id.as_str() {
                 return reports().all(|report| report.iter().any(|other| key(other) == key(rows)));

@@ -58,7 +58,7 @@ impl Known<'_> {
         let reports = || self.heard.work(self.id);
         let mut rows = largest(reports().filter_map(|work| work.deferred.as_ref()))?;
 
-        // Members of 0.1.3 count the rows of all partitions, including paused ones.
+        // A consumer that calls `set_deferred` counts the rows of all partitions, including paused ones.
         let own = || reports().filter(|work| work.counts_own_rows).flat_map(|work| &work.deferred);
         let sum = |of: fn(&v1::RowQueue) -> u64| own().map(of).fold(0, u64::saturating_add);
         rows.refused = rows.refused.max(sum(|rows| rows.refused));

@@ -14,7 +14,7 @@ const LEVELS = { problem: "Needs attention", notice: "Temporary or intended", un
 const NOT_REPORTED = { level: "unknown", label: "Not reported" };
 
 /**
- * The node gives the verdict. A Raft leader of an earlier release gives none, so its groups are never shown as healthy.
+ * The node gives the verdict. A group without one is never shown as healthy.
  * @param {GroupSummary} group
  * @returns {Health}
  */

@@ -124,8 +124,7 @@ export function skipRecord(group, diagnosis) {
 function keeping(keeps) {
   if (keeps) return "It is kept as a dead letter, unless it is too large.";
 
-  const needs = "that needs a service with dead letters, and members and nodes newer than 0.1.5";
-  return `It ${keeps === false ? "is not" : "may not be"} kept: ${needs}.`;
+  return `It ${keeps === false ? "is not" : "may not be"} kept: that needs a service with dead letters.`;
 }
 
 /**

@@ -12,10 +12,9 @@ mod truth;
 
 use tenure_core::Command;
 use tenure_core::command::{MovePartition, OperatorContext};
-use tenure_core::level::NEWEST;
 use tenure_core::opinion::{Finding, SETTING, Trial};
 use tenure_core::rollout::Override;
-use tenure_model::{FeatureLevel, MemberId};
+use tenure_model::MemberId;
 
 use self::deployment::Deployment;
 use self::rollout::DEPLOY_MS;
@@ -50,9 +49,7 @@ impl World {
         if now_ms == 1_000 {
             let settled = |name: &MemberId| (group(), name.clone(), Finding::Settled);
             let findings = truth.started.keys().map(settled).collect();
-            if node.state().supports_rollouts() {
-                node.command(&Command::RecordFindings { findings });
-            }
+            node.command(&Command::RecordFindings { findings });
         }
 
         for place in 0..deployment.replicas.len() {
@@ -104,7 +101,7 @@ impl Script {
     pub fn play(self) -> Facts {
         let mut world = World {
             script: self,
-            node: Node::new(if self.twist == Twist::OldNodes { FeatureLevel(5) } else { NEWEST }),
+            node: Node::new(),
             truth: Truth::new(self),
             deployment: Deployment::new(self),
             is_twisted: self.twist == Twist::Nothing,

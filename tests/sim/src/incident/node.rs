@@ -13,10 +13,9 @@ use tenure_coordinator::session::join::{self, Admission};
 use tenure_coordinator::session::{Received, Session, validate};
 use tenure_core::command::{ChangeIntent, OperatorContext};
 use tenure_core::intent::{IntentId, Scope};
+use tenure_core::level::NEWEST;
 use tenure_core::{Command, Context, Rejection, Reply, State};
-use tenure_model::{
-    ClusterSettings, Epoch, FeatureLevel, GroupId, Incarnation, Index, Term, Timestamp,
-};
+use tenure_model::{ClusterSettings, Epoch, GroupId, Incarnation, Index, Term, Timestamp};
 use tenure_proto::v1;
 use tenure_proto::v1::session_down::Down;
 use tenure_sdk::session::machine;
@@ -33,6 +32,8 @@ pub(super) struct Node {
     /// What waits for the member of each open stream.
     streams: BTreeMap<u64, VecDeque<machine::Input>>,
     last_stream: u64,
+    /// The negative control: a join proves nothing about the last membership of its process.
+    pub(super) ignores_rejoins: bool,
 }
 
 pub(super) fn group() -> GroupId {
@@ -40,20 +41,31 @@ pub(super) fn group() -> GroupId {
 }
 
 impl Node {
-    pub(super) fn new(level: FeatureLevel) -> Self {
+    pub(super) fn new() -> Self {
         let (settings, first_epoch) = (ClusterSettings::default(), Epoch::FIRST);
         let mut state = State::default();
-        for command in
-            [Command::FoundCluster { settings, first_epoch }, Command::RaiseFeatureLevel { level }]
-        {
+        for command in [
+            Command::FoundCluster { settings, first_epoch },
+            Command::RaiseFeatureLevel { level: NEWEST },
+        ] {
             let context = Context { index: Index(state.applied.0 + 1), ..Context::default() };
             state.apply(context, &command).result.expect("a new cluster accepts it");
         }
 
         let foundation = Foundation { settings, first_epoch };
         let leader = Leader::new(Term(1), &state, String::new(), foundation, tick(0));
-        let (observer, inputs, sessions, streams) = Default::default();
-        Self { state, leader, observer, now_ms: 0, inputs, sessions, streams, last_stream: 0 }
+        let (observer, inputs, sessions, streams, ignores_rejoins) = Default::default();
+        Self {
+            state,
+            leader,
+            observer,
+            now_ms: 0,
+            inputs,
+            sessions,
+            streams,
+            last_stream: 0,
+            ignores_rejoins,
+        }
     }
 
     pub(super) const fn state(&self) -> &State {
@@ -146,9 +158,11 @@ impl Node {
     }
 
     fn join(&mut self, stream: u64, wire: &v1::Join) -> Result<(), CallError> {
-        let join =
+        let mut join =
             validate::join(wire, self.state.settings.lease()).expect("the join is well-formed");
-        let join = join::add_continuity(&self.state, wire, join);
+        if self.ignores_rejoins {
+            join.follows = None;
+        }
         let Admission::Propose(command, joining) =
             join::admit(&self.state, join, Incarnation(wire.incarnation))?
         else {
@@ -157,7 +171,7 @@ impl Node {
         let member = joining.decided(self.apply(&command).as_ref())?;
 
         let (session, receipt) = (SessionId(stream), tick(self.now_ms));
-        self.sessions.insert(stream, Session::new(session, member.clone(), &self.state));
+        self.sessions.insert(stream, Session::new(session, member.clone()));
         self.inputs.push(Input::SessionOpened { session, member, receipt, heartbeat: None });
         Ok(())
     }

@@ -99,9 +99,8 @@ impl World {
         }
 
         let defaults = self.settings.cluster_settings.lease();
-        let join = validate::join(&wire, defaults).expect("the SDK's joins are well-formed");
+        let mut join = validate::join(&wire, defaults).expect("the SDK's joins are well-formed");
         let state = self.nodes[node].machine.state();
-        let mut join = join::add_continuity(state, &wire, join);
         join.continues &= self.plan.without != Some(crate::control::Protection::FormerOwnerMarked);
         match join::admit(state, join, Incarnation(wire.incarnation)) {
             Ok(Admission::Propose(command, joining)) => {
@@ -148,7 +147,7 @@ impl World {
         self.follow(node);
         self.fact(&Fact::Heard { member: &member.member });
         let session = SessionId(number);
-        let open = Session::new(session, member.clone(), self.nodes[node].machine.state());
+        let open = Session::new(session, member.clone());
         self.nodes[node].sessions.insert(number, Stage::Open(open));
         if self.nodes[node].leader.is_none() {
             return self.refuse_sessions(node);

@@ -88,7 +88,6 @@ pub enum Twist {
     OldMember,
     /// The victim is of 0.1.5.
     OldVictim,
-    OldNodes,
     /// An operator turns second opinions off after the first verdict.
     SwitchedOff,
     /// The victim is of 0.1.6.

@@ -1,7 +1,7 @@
 {{/* Non-empty if this installation forms a cluster, or this upgrade completes an installation that has not. */}}
 {{- define "tenure.bootstraps" -}}
 {{- $old := include "tenure.installed" . | default "{}" | fromJson }}
-{{- $isNew := .Release.IsInstall | ternary (or (not $old) $old.bootstraps) $old.forming }}
+{{- $isNew := or $old.forming (and .Release.IsInstall (not $old)) }}
 {{- if and .Values.bootstrap $isNew }}true{{ end }}
 {{- end }}
 

@@ -2,7 +2,6 @@
 The existing cluster as JSON: installed.json of its ConfigMap, and what the API server reports.
   pods        `tenure.pods` of the StatefulSet
   status      the status of the StatefulSet
-  bootstraps  whether nodes with empty volumes form a cluster
   live        for each pod: whether it is ready, and the IDs of its container and its claim
 Empty in `helm template`, and once the StatefulSet and all claims are deleted.
 */}}
@@ -25,7 +24,6 @@ Empty in `helm template`, and once the StatefulSet and all claims are deleted.
   {{- $data := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" dict }}
   {{- with get $data "installed.json" }}
     {{- $running := dict "pods" (dig "metadata" "annotations" "checksum/pods" "" $set) "status" (dig "status" dict $set) "live" $live }}
-    {{- $_ := set $running "bootstraps" (get $data "tenure.toml" | contains "start = \"bootstrap\"") }}
     {{- merge (fromJson .) $running | toJson }}
   {{- end }}
 {{- end }}

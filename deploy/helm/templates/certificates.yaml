@@ -43,11 +43,6 @@ metadata:
 spec:
   commonName: node-{{ $id }}
   uris: ["tenure://{{ $.Values.cluster }}/node/{{ $id }}"]
-  {{- /* Other names would make cert-manager replace a certificate from the chart of release 0.1.4. */}}
-  {{- $existing := lookup "cert-manager.io/v1" "Certificate" $.Release.Namespace (printf "%s-%d" $name $pod) | dig "spec" "dnsNames" list }}
-  {{- if and $existing (not (has "localhost" $existing)) }}
-  dnsNames: {{ toJson $existing }}
-  {{- else }}
   {{- $hosts := list "localhost" }}
   {{- $addresses := list "127.0.0.1" "::1" }}
   {{- range list $name (printf "%s-%d" $name $pod) }}
@@ -59,7 +54,6 @@ spec:
   {{- end }}
   dnsNames: {{ uniq $hosts | toJson }}
   ipAddresses: {{ uniq $addresses | toJson }}
-  {{- end }}
   usages: [digital signature, server auth, client auth]
   duration: 8760h
   secretName: {{ $name }}-{{ $pod }}-tls

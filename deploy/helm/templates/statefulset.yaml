@@ -28,7 +28,7 @@ spec:
   replicas: {{ len .Values.nodes }}
   # Bootstrap needs all nodes at once. Updates still restart one pod at a time.
   podManagementPolicy: Parallel
-  # Release 0.1.3 and earlier report ready before they have caught up.
+  # A node that exits soon after it is ready must halt the rollout.
   minReadySeconds: 10
   selector:
     matchLabels: {app: {{ $name }}}

@@ -79,6 +79,7 @@ fn publish_sql(
 #[pymodule]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", tenure_version::VERSION)?;
+    module.add("OUTBOX_SQL", tenure_host::tables::OUTBOX)?;
     module.add("Error", module.py().get_type::<error::Error>())?;
     module.add_class::<call::Call>()?;
     module.add_class::<host::Host>()?;

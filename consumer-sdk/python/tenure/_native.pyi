@@ -10,6 +10,7 @@ _B = TypeVar("_B", default=None, covariant=True)
 _Described = tuple[str, tuple[str, float] | None, str | None, str | None, str | None]
 
 __version__: str
+OUTBOX_SQL: str
 
 # The decorator only declares the constructor and the read-only fields.
 @final

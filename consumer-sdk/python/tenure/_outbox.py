@@ -1,7 +1,8 @@
 """Prepares the outbox of a database on which no service has started, such as that of a test."""
 
 import sys
-from pathlib import Path
+
+from ._native import OUTBOX_SQL
 
 # What a service assumes of a topic whose limits it cannot read.
 BYTES_MAX = 1_000_000
@@ -18,9 +19,8 @@ captures: set[object] = set()
 
 def install_sql() -> str:
     """Returns one statement that creates the outbox, unless the database has any part of one."""
-    # A copy of the script that a service runs.
-    script = Path(__file__).with_name("_outbox.sql").read_text(encoding="utf-8")
-    return f"DO $$ BEGIN IF NOT EXISTS ({EXISTS}) THEN EXECUTE {_text(script)}; END IF; END $$"
+    script = _text(OUTBOX_SQL)
+    return f"DO $$ BEGIN IF NOT EXISTS ({EXISTS}) THEN EXECUTE {script}; END IF; END $$"
 
 
 def is_under_test() -> bool:

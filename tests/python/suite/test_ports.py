@@ -9,7 +9,6 @@ import sqlite3
 import subprocess
 import sys
 from contextlib import contextmanager, suppress
-from pathlib import Path
 
 import asyncpg
 import flask
@@ -28,7 +27,7 @@ from tenure.testing import Drill, Published
 
 import stacks
 from stacks import AUDIT, BILLS, SCHEMA, Audit, Bill
-from world import LONG_PAUSES, ROOT, SUITE, TIMEOUT, Topic, running
+from world import LONG_PAUSES, SUITE, TIMEOUT, Topic, running
 
 SYNC, ASYNC = stacks.SESSIONS[0], stacks.SESSIONS[3]
 
@@ -453,14 +452,6 @@ def test_topic_is_not_declared_outside_of_tests(db):
 
 
 # Django
-
-
-def test_package_has_the_outbox_script_of_the_service():
-    tables = ROOT / "consumer-sdk/sinks/postgres/src/tables"
-    script = "\n".join(
-        (tables / name).read_text() for name in ["outbox.sql", "outbox_functions.sql"]
-    )
-    assert Path(tenure.__file__).with_name("_outbox.sql").read_text() == script
 
 
 @pytest.fixture

@@ -248,6 +248,9 @@ impl Drop for TopicHandle {
     }
 }
 
+/// librdkafka refuses to parse more headers of one record.
+pub(crate) const HEADERS_MAX: usize = 100_000;
+
 /// Fetched messages of one client. Nobody has one by itself, so none outlives the handle that it came from.
 pub(crate) struct Messages {
     taken: Vec<Message>,
@@ -280,6 +283,35 @@ impl Messages {
         let runs = lengths.into_iter().rev();
         let runs: Vec<Self> = runs.map(|length| self.split_off(self.len() - length)).collect();
         runs.into_iter().rev()
+    }
+
+    /// Drops the messages from the first one whose headers librdkafka cannot parse, and returns its offset.
+    pub(crate) fn cut_at_unreadable_headers(&mut self) -> Option<i64> {
+        let at = (0..self.taken.len()).find(|at| {
+            self.may_have_too_many_headers(*at) && self.taken[*at].parse_headers().is_err()
+        })?;
+
+        let offset = self.taken[at].offset();
+        self.taken.truncate(at);
+        Some(offset)
+    }
+
+    /// Spares the fetching thread from parsing the headers of ordinary records.
+    ///
+    /// Messages point into a fetch response, in which headers follow their record's value. If the next message begins
+    /// soon after this one, there is no room for too many headers between them.
+    fn may_have_too_many_headers(&self, at: usize) -> bool {
+        /// A header has at least two lengths, of one byte each.
+        const ROOM_BYTES: usize = 2 * HEADERS_MAX;
+
+        let address = |at: usize| {
+            let message = self.taken.get(at)?;
+            let bytes =
+                message.value().into_iter().chain(message.key()).find(|it| !it.is_empty())?;
+            Some(bytes.as_ptr().addr())
+        };
+        let distance = || address(at + 1)?.checked_sub(address(at)?);
+        distance().is_none_or(|bytes| bytes >= ROOM_BYTES)
     }
 
     /// Calls `each` with the position of a message and the name and value of a header, for every header in order.
@@ -427,14 +459,20 @@ impl Message {
             .then_some(timestamp_ms)
     }
 
-    /// Calls `each` with the name and value of every header, in order.
-    fn headers(&mut self, mut each: impl FnMut(&str, Option<&[u8]>)) {
+    /// Returns the headers, which the message keeps, or `None` if it has none.
+    fn parse_headers(&mut self) -> Result<Option<*mut rd::rd_kafka_headers_t>, Code> {
         let mut headers = ptr::null_mut();
         // SAFETY: the message is alive and keeps its headers.
         let code = unsafe { rd::rd_kafka_message_headers(self.0, &raw mut headers) };
-        if code != Code::RD_KAFKA_RESP_ERR_NO_ERROR || headers.is_null() {
-            return;
+        if code != Code::RD_KAFKA_RESP_ERR_NO_ERROR && code != Code::RD_KAFKA_RESP_ERR__NOENT {
+            return Err(code);
         }
+        Ok((!headers.is_null()).then_some(headers))
+    }
+
+    /// Calls `each` with the name and value of every header, in order.
+    fn headers(&mut self, mut each: impl FnMut(&str, Option<&[u8]>)) {
+        let Ok(Some(headers)) = self.parse_headers() else { return };
         for position in 0.. {
             let (mut name, mut value, mut size) = (ptr::null(), ptr::null(), 0_usize);
             // SAFETY: the headers are alive; the call writes all three on success and ends the loop otherwise.

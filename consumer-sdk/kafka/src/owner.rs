@@ -275,15 +275,18 @@ impl Owner {
         else {
             return;
         };
-        let Some(budget) = &mut self.budget else {
-            return reader.accept(run, self.settings.headers, &mut self.unread, now);
-        };
+        let budget = self.budget.as_mut();
+        let is_trimmed = budget.is_some_and(|it| it.trim(partition, reader.buffered(), &mut run));
 
-        let is_trimmed = budget.trim(partition, reader.buffered(), &mut run);
-        reader.accept(run, self.settings.headers, &mut self.unread, now);
-        // A message would keep its whole response in memory.
-        self.unread.settle_all();
-        if is_trimmed {
+        let accepted = reader.accept(run, self.settings.headers, &mut self.unread, now);
+        if self.budget.is_some() {
+            // A message would keep its whole response in memory.
+            self.unread.settle_all();
+        }
+
+        if let Err(error) = accepted {
+            self.fail(partition, error);
+        } else if is_trimmed {
             self.defer(partition);
         }
     }

@@ -9,7 +9,7 @@ use tenure_sdk::source::{ReadAhead, RecordStream, SourceError};
 
 use crate::ends::Reading;
 use crate::epochs::History;
-use crate::ffi::{Message, Messages};
+use crate::ffi::{HEADERS_MAX, Message, Messages};
 use crate::load::Load;
 use crate::sender::{BoundedSender, Chunk, ChunkLimit, Gone};
 use crate::shared_buffer::{Origin, Unread};
@@ -195,13 +195,15 @@ impl PartitionReader {
     }
 
     /// Takes records, those that are still to come. Offsets may jump: compaction and transactions leave gaps.
+    ///
+    /// Fails after it has taken those before a record that would lose its headers.
     pub(crate) fn accept(
         &mut self,
         mut messages: Messages,
         with_headers: bool,
         unread: &mut Unread,
         now: Instant,
-    ) {
+    ) -> Result<(), SourceError> {
         let mut next = self.next.signed();
         messages.retain(|message| {
             let is_wanted = message.offset() >= next;
@@ -210,9 +212,11 @@ impl PartitionReader {
             }
             is_wanted
         });
+        let unreadable = if with_headers { messages.cut_at_unreadable_headers() } else { None };
+
         self.record_epochs(&messages);
         while let Some((load, last)) = measure(&messages, self.chunk_limit) {
-            let Ok(next) = NextOffset::from_signed(last.saturating_add(1)) else { return };
+            let Ok(next) = NextOffset::from_signed(last.saturating_add(1)) else { break };
             let rest = messages.split_off(load.records);
             let origin =
                 Origin { topic: self.topic.clone(), partition: self.partition, with_headers };
@@ -220,6 +224,14 @@ impl PartitionReader {
             messages = rest;
             self.hold(Chunk { buffer, load, next }, now);
         }
+
+        let Some(offset) = unreadable else { return Ok(()) };
+        let text = format!(
+            "cannot read {}/{}: the record at offset {offset} has more than {HEADERS_MAX} headers, which \
+             librdkafka cannot parse; copy it with Kafka's Java client, then run `tenure offsets skip`",
+            self.topic, self.partition.index
+        );
+        Err(SourceError::Fatal(text.into()))
     }
 
     fn record_epochs(&self, messages: &[Message]) {

@@ -157,6 +157,32 @@ async fn key_value_headers_and_timestamp_arrive_as_they_were_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn record_keeps_its_headers_or_stops_its_partition() {
+    let setup = Setup::new(1, 0).await;
+    let record = |header_count| {
+        let mut record = NewRecord::new(setup.partition(0).index, "key", "value");
+        // The smallest header.
+        record.headers = vec![(String::new(), None); header_count];
+        record
+    };
+    setup.produce([1, 100_000, 100_001, 2, 150_000].map(record).into()).await;
+
+    for (from, delivered, stop) in [(0, vec![1, 100_000], 2), (3, vec![2], 4)] {
+        let mut stream = setup.open(0, from, 10).await;
+        let mut counts = Vec::new();
+        while counts.len() < delivered.len() {
+            counts.extend(records(&mut stream).await.iter().map(|record| record.headers.len()));
+        }
+        assert_eq!(counts, delivered);
+
+        let Some(Fetched::Failed(error)) = item(&mut stream).await else { panic!("no error") };
+        let cause = format!("offset {stop} has more than 100000 headers");
+        assert!(error.to_string().contains(&cause), "{error}");
+        setup.source.close(setup.partition(0)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_put_into_a_stream_after_its_close_was_answered() {
     let setup = Setup::new(4, 20_000).await;
     let mut load = Vec::new();

@@ -18,7 +18,10 @@ struct Order {
 }
 
 async fn decode(registry: Arc<AvroDecoder>, message: Message) -> Result<Order> {
-    match registry.decode(message.payload()).await {
+    // Confluent's serializers can put the schema's GUID in a header, instead of its ID before the value.
+    let schema_id = message.header("__value_schema_id");
+
+    match registry.decode_with_header_id(schema_id, message.payload()).await {
         Ok(decoded) => apache_avro::from_value(&decoded.value).map_err(reject),
         // The schema could not be fetched. The record may be valid, so it is retried.
         Err(error) if error.retriable || error.cached => {

@@ -98,6 +98,30 @@ fn handler_that_can_get_no_record_is_refused() {
 }
 
 #[test]
+fn handler_whose_tombstones_would_be_skipped_is_refused() {
+    async fn count(message: Message<Option<Refund>>, tx: &mut sqlite::Tx) -> Result<()> {
+        let cents = message.as_ref().map_or(0, |refund| refund.cents);
+        tx.execute("INSERT INTO bills VALUES (?1)", [cents]).await?;
+        Ok(())
+    }
+
+    let refunds = || service().on(Topic::json("events").when_field("kind", "refund"), count);
+    let drill = Drill::new("sqlite::memory:").send_raw("events", None, None).expect(BILLS, "0");
+
+    for refused in [
+        refunds(),
+        refunds().on("other", count),
+        refunds().on(Topic::json("events").when_header("type", "fee"), count),
+    ] {
+        let error = RUNTIME.block_on(drill.clone().run(refused)).unwrap_err().to_string();
+        assert!(error.contains("add a last handler for this topic"), "{error}");
+    }
+    for topic in ["events", "^ev"] {
+        RUNTIME.block_on(drill.clone().run(refunds().on(topic, count))).unwrap();
+    }
+}
+
+#[test]
 fn other_event_types_are_counted_and_never_stop_a_partition() {
     async fn store(refund: Message<Refund>, tx: &mut postgres::Tx) -> Result<()> {
         tx.execute("INSERT INTO bills VALUES ($1)", &[&refund.cents]).await?;

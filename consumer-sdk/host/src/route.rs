@@ -23,6 +23,7 @@ pub(crate) struct LaneRoute<X> {
     pub(crate) index: usize,
     pub(crate) call: Caller<X>,
     pub(crate) conditions: Vec<Condition>,
+    pub(crate) accepts_tombstones: bool,
     pub(crate) takes_batches: bool,
     pub(crate) sharing: Sharing,
     pub(crate) deadline: Option<Duration>,
@@ -86,6 +87,10 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
 
     fn conditions(&self) -> &[Condition] {
         &self.conditions
+    }
+
+    fn accepts_tombstones(&self) -> bool {
+        self.accepts_tombstones
     }
 
     fn concurrency(&self) -> Option<usize> {

@@ -64,6 +64,7 @@ pub struct Plan {
 struct Topic {
     name: String,
     conditions: Vec<Condition>,
+    accepts_tombstones: bool,
     takes_batches: bool,
     shares: Option<bool>,
     concurrency: Option<u16>,
@@ -97,11 +98,19 @@ impl Plan {
         self.topics.push(Topic {
             name,
             conditions,
+            accepts_tombstones: false,
             takes_batches,
             shares,
             concurrency,
             deadline: None,
         });
+    }
+
+    /// Declares that the value of the handler that was added last is optional.
+    pub fn accept_tombstones(&mut self) {
+        if let Some(topic) = self.topics.last_mut() {
+            topic.accepts_tombstones = true;
+        }
     }
 
     /// Sets the deadline of the handler that was added last.
@@ -231,10 +240,12 @@ impl Plan {
         let mut service = Service::new(self.settings.clone()).sink(sink);
 
         for (index, topic) in self.topics.into_iter().enumerate() {
-            let Topic { name, conditions, takes_batches, shares, concurrency, deadline } = topic;
+            let Topic { name, conditions, takes_batches, shares, concurrency, deadline, .. } =
+                topic;
             let route = LaneRoute {
                 index,
                 conditions,
+                accepts_tombstones: topic.accepts_tombstones,
                 call,
                 takes_batches,
                 sharing: Sharing::new(shares, takes_batches, &self.settings),

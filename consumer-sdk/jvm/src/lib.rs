@@ -98,13 +98,21 @@ fn scan_script(sql: &str, response: &mut Writer) {
     }
 }
 
-/// Writes the reason for a rejection, or else the size of the prefix and the payload of an envelope.
+/// Writes the reason for a rejection, or else the size of the prefix and the payload and times of an envelope.
 fn write_json_parts(record: &[u8], response: &mut Writer) {
     let parts = json_parts(record);
     response.optional_text(parts.as_ref().err().copied());
 
     if let Ok((json, payload)) = parts {
         response.count(record.len() - json.len());
-        response.optional_text(payload.as_deref());
+        response.optional_text(payload.as_ref().map(|payload| payload.json.as_str()));
+
+        let times = payload.map(|payload| payload.times).unwrap_or_default();
+        response.list(times.values(), |response, time| {
+            response.text(&time.pointer);
+            response.text(&time.literal);
+            response.optional_text(time.civil.as_deref());
+            response.optional_text(time.absolute.as_deref());
+        });
     }
 }

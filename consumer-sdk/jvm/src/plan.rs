@@ -65,6 +65,9 @@ fn add_topic(plan: &mut Plan, input: &mut Reader<'_>) {
     if let Some(deadline_ms) = input.optional() {
         plan.set_deadline(Duration::from_millis(deadline_ms));
     }
+    if input.flag() {
+        plan.accept_tombstones();
+    }
 }
 
 fn read_task(input: &mut Reader<'_>) -> Result<Task> {

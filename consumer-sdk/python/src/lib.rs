@@ -7,6 +7,7 @@ mod call;
 mod error;
 mod host;
 mod inbox;
+mod json;
 mod lock;
 mod message;
 mod plan;
@@ -93,6 +94,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(script::effect_on_transaction, module)?)?;
     module.add_function(wrap_pyfunction!(script::split_script, module)?)?;
     module.add_function(wrap_pyfunction!(call::is_transient, module)?)?;
+    module.add_function(wrap_pyfunction!(json::json_parts, module)?)?;
     module.add_function(wrap_pyfunction!(publish_sql, module)?)?;
     module.add_function(wrap_pyfunction!(metrics, module)?)?;
     module.add_function(wrap_pyfunction!(settings::parse_postgres_url, module)?)?;

@@ -54,6 +54,10 @@ impl Plan {
         self.0.add_topic(name, conditions, takes_batches, shares, concurrency);
     }
 
+    fn accept_tombstones(&mut self) {
+        self.0.accept_tombstones();
+    }
+
     fn add_output(&mut self, topic: String) {
         self.0.add_output(topic);
     }

@@ -11,6 +11,7 @@ from typing import Any
 
 from ._errors import Reject
 from ._log import logger
+from ._native import Error
 
 # The message types that the deserializer has looked up for a record. The first is the writer's.
 _looked_up: ContextVar[list[Any] | None] = ContextVar("tenure_protobuf_types", default=None)
@@ -143,8 +144,12 @@ class _Observed:
 
 @cache
 def _observed_class(base: Any) -> type:
-    def look_up(self: object, *arguments: object) -> object:
-        descriptor = base._get_message_desc(self, *arguments)
+    def look_up(self: object, pool: object, file: Any, index: object) -> object:
+        # Otherwise the deserializer blames the record's index.
+        if not file.message_types_by_name:
+            raise Error("the Protobuf schema that the registry has returned has no message")
+
+        descriptor = base._get_message_desc(self, pool, file, index)
         if (found := _looked_up.get()) is not None:
             found.append(descriptor)
         return descriptor

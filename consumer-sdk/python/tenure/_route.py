@@ -3,7 +3,8 @@
 import asyncio
 import inspect
 from collections.abc import Callable
-from typing import Annotated, Any, get_args, get_origin
+from types import NoneType, UnionType
+from typing import Annotated, Any, Union, get_args, get_origin
 
 from ._custom_decoder import Decoder, custom_decoder
 from ._decoders import decoder_for
@@ -43,6 +44,7 @@ class Route:
 
         message_type, *rest = _parameter_types(self.handler)
         value_type = self._value_type(message_type)
+        self.accepts_tombstones = _is_optional(value_type)
         self.transaction_type = (get_origin(rest[0]) or rest[0]) if rest else None
         self.decoder = None if decoder is None else custom_decoder(decoder)
         self._decode = None if self.decoder else decoder_for(value_type)
@@ -131,6 +133,13 @@ def _parameter_types(handler: Step) -> list[Any]:
             f"{handler.name} must take (message, tx), or (message) without a database"
         ) from None
     return [_unalias(hint) for hint in hints]
+
+
+def _is_optional(hint: Any) -> bool:
+    hint = _unalias(hint)
+    if get_origin(hint) not in (Union, UnionType):
+        return False
+    return any(each is NoneType or _is_optional(each) for each in get_args(hint))
 
 
 def _unalias(hint: Any) -> Any:

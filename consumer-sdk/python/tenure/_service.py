@@ -170,6 +170,7 @@ class Service:
 
         `when_header` and `when_field` map a header or a JSON field to a value or a list of values.
         The first handler of a topic whose conditions hold gets a record, and the rest are skipped.
+        A tombstone has no fields, so `Message[T | None]` with `when_field` needs a further handler.
 
         Each message has its own transaction until the handler first calls `queue`. With
         `share_transactions`, messages share one from the start, or never.
@@ -183,8 +184,8 @@ class Service:
         A deserializer of confluent-kafka, async or not, gets the topic and the headers as its
         `SerializationContext`. The handler receives its result, so use `from_dict` to build your
         own type. A record becomes a dead letter if its bytes do not fit the schema, the registry
-        does not know the schema's ID, a data quality rule fails, or `from_dict` raises
-        `ValueError`. Any other failure of the registry or of a rule pauses the partition.
+        has not known the schema's ID for a minute, a data quality rule fails, or `from_dict` raises
+        `ValueError`. Any other failure of the registry, a schema or a rule pauses the partition.
 
         confluent-kafka parses any record as the class of a `ProtobufDeserializer`, so Tenure
         compares their types. With `schema_registry_client=`, the writer's schema names the record's
@@ -574,6 +575,8 @@ class Service:
         plan = Plan(settings, driver.store, self._schema)
         for route in routes:
             plan.add_topic(*route.selection, route.takes_batches, route.shares, route.concurrency)
+            if route.accepts_tombstones:
+                plan.accept_tombstones()
         for topic in self._outputs:
             plan.add_output(topic)
 

@@ -2,33 +2,39 @@
 
 mod connect;
 mod exact;
+mod logical;
 mod number;
 #[cfg(test)]
 mod tests;
 
 use serde::de::DeserializeOwned;
 
-use self::connect::Envelope;
+pub use self::connect::Payload;
+use self::connect::{Envelope, Times};
+pub use self::logical::TimeValue;
 
 /// Decodes the value of a record, or returns the reason for rejecting it.
 pub(crate) fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, String> {
     let json = without_prefix(record)?;
-    let Some(envelope) = Envelope::parse(json) else { return exact::decode(json) };
-    let payload = || exact::decode(envelope.payload().as_bytes());
+    let Some(envelope) = Envelope::parse(json) else { return exact::decode(json, &Times::new()) };
 
+    let whole = || exact::decode(json, &envelope.times()?);
+    let payload = || {
+        let Payload { json, times } = envelope.payload()?;
+        exact::decode(json.as_bytes(), &times)
+    };
     match connect::is_declared_by::<T>() {
         Some(false) => payload(),
-        Some(true) => exact::decode(json).or_else(|cause| payload().map_err(|_| cause)),
-        None => exact::decode(json).or_else(|_| payload()),
+        Some(true) => whole().or_else(|cause| payload().map_err(|_| cause)),
+        None => whole().or_else(|_| payload()),
     }
 }
 
 /// The undecoded JSON of a record, without a prefix or an envelope.
 pub(crate) fn document(record: &[u8]) -> Result<Box<serde_json::value::RawValue>, String> {
-    let json = without_prefix(record)?;
-    let parsed = match Envelope::parse(json) {
-        Some(envelope) => serde_json::from_str(&envelope.payload()),
-        None => serde_json::from_slice(json),
+    let parsed = match json_parts(record)? {
+        (_, Some(payload)) => serde_json::from_str(&payload.json),
+        (json, None) => serde_json::from_slice(json),
     };
     parsed.map_err(|error| error.to_string())
 }
@@ -38,9 +44,10 @@ pub(crate) fn document(record: &[u8]) -> Result<Box<serde_json::value::RawValue>
 /// # Errors
 ///
 /// The reason for rejecting the record.
-pub fn json_parts(record: &[u8]) -> Result<(&[u8], Option<String>), &'static str> {
+pub fn json_parts(record: &[u8]) -> Result<(&[u8], Option<Payload>), &'static str> {
     let json = without_prefix(record)?;
-    Ok((json, Envelope::parse(json).map(|envelope| envelope.payload().into_owned())))
+    let payload = Envelope::parse(json).map(|envelope| envelope.payload()).transpose()?;
+    Ok((json, payload))
 }
 
 /// Removes a byte order mark, or the schema ID of Confluent's JSON Schema serializer.

@@ -50,6 +50,11 @@ pub trait Route<X>: Send + Sync + 'static {
         &[]
     }
 
+    /// Whether the handler declares an optional value, and so expects tombstones.
+    fn accepts_tombstones(&self) -> bool {
+        false
+    }
+
     /// How many `before` steps may run at once; `None` without that step.
     fn concurrency(&self) -> Option<usize>;
 

@@ -6,6 +6,8 @@ import threading
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+NOT_FOUND = 404, json.dumps({"error_code": 40403, "message": "Schema not found"})
+
 
 class Registry(ThreadingHTTPServer):
     def __init__(self):
@@ -26,7 +28,7 @@ class Registry(ThreadingHTTPServer):
         if self.faults:
             return self.faults.pop(0)
         if int(found[1]) > len(self.schemas):
-            return 404, json.dumps({"error_code": 40403, "message": "Schema not found"})
+            return NOT_FOUND
         return 200, json.dumps(self.schemas[int(found[1]) - 1])
 
 

@@ -7,14 +7,23 @@ import struct
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, make_dataclass
-from datetime import datetime
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple
 
 import pytest
-from pydantic import AliasChoices, AliasPath, BaseModel, BeforeValidator, Field, RootModel
+from pydantic import (
+    AliasChoices,
+    AliasPath,
+    BaseModel,
+    BeforeValidator,
+    Field,
+    NaiveDatetime,
+    RootModel,
+    TypeAdapter,
+)
 from tenure import Reject
 from tenure._decoders import decoder_for
 from typing_extensions import TypedDict
@@ -52,6 +61,20 @@ class Envelope:
         return self.payload.v
 
 
+@dataclass
+class EnvelopedTime(Envelope):
+    payload: record_of(datetime)
+
+
+class Event(BaseModel, strict=True):
+    at: datetime = Field(alias="v")
+    sent: datetime
+
+    @property
+    def v(self):
+        return [self.at, self.sent]
+
+
 class Status(Enum):
     CREATED = "CREATED"
     PAID = "PAID"
@@ -59,6 +82,10 @@ class Status(Enum):
 
 def number(text):
     return int(text) if text.isdigit() else float(text)
+
+
+def instants(text):
+    return [datetime.fromisoformat(each) for each in text.split()]
 
 
 # The type, and a function that turns the expected text into a value.
@@ -72,6 +99,15 @@ TYPES = {
     "money": (record_of(Decimal), Decimal),
     "decimal": (record_of(Decimal), Decimal),
     "time": (record_of(datetime), datetime.fromisoformat),
+    "local": (record_of(NaiveDatetime), datetime.fromisoformat),
+    "date": (record_of(date), date.fromisoformat),
+    "clock": (record_of(time), time.fromisoformat),
+    "span": (record_of(timedelta), TypeAdapter(timedelta).validate_python),
+    "times": (record_of(list[datetime | None]), instants),
+    "dates": (record_of(dict[str, date]), lambda text: {"a/~b": date.fromisoformat(text)}),
+    "pairs": (record_of(list[list[datetime]]), lambda text: [instants(text)]),
+    "event": (Event, instants),
+    "enveloped time": (EnvelopedTime, datetime.fromisoformat),
     "list": (record_of(list[Decimal]), lambda text: [Decimal(each) for each in text.split()]),
     "optional": (Optional, lambda text: None if text == "none" else int(text)),
     "enum": (record_of(Status), Status),
@@ -90,6 +126,8 @@ def unescape(text):
 def notation(value):
     if isinstance(value, datetime):
         return value
+    if isinstance(value, list):
+        return [notation(each) for each in value]
     return f"Decimal {value:f}" if isinstance(value, Decimal) else repr(value)
 
 

@@ -7,17 +7,19 @@ import json
 import runpy
 import sqlite3
 import time
+from types import SimpleNamespace
 
 import psycopg
 import pytest
 from confluent_kafka.schema_registry import AsyncSchemaRegistryClient, SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AsyncAvroDeserializer, AvroDeserializer
+from confluent_kafka.schema_registry.error import SchemaRegistryError
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer
 from google.protobuf.duration_pb2 import Duration
-from tenure import Error, Message, Service
+from tenure import Error, Message, Reject, Service, _confluent
 from tenure.testing import Drill
 
-from registry import serving
+from registry import NOT_FOUND, serving
 from stacks import BILLS, SCHEMA
 from world import ROOT, TIMEOUT, Topic, cli, eventually, running
 
@@ -128,8 +130,7 @@ def test_decoder_that_cannot_be_called_is_refused():
 @pytest.mark.parametrize("is_async", [False, True])
 def test_avro_deserializer_rejects_only_invalid_records(registry, is_async):
     prefix = registry.prefix(schema=json.dumps(ORDER))
-    unknown = (99).to_bytes(5)
-    sent = drill(prefix + ORDER_21, None, b"plain text", prefix + b"\x80", unknown + ORDER_21)
+    sent = drill(prefix + ORDER_21, None, b"plain text", prefix + b"\x80")
     sent.send("orders", ORDER_21 + bytes(5), headers={"__value_schema_id": prefix})
 
     async def main():
@@ -140,7 +141,7 @@ def test_avro_deserializer_rejects_only_invalid_records(registry, is_async):
         checked = sent.expect("SELECT count(*), sum(id) FROM bills", "3|42")
         return await checked.run_async(billing(decoder, lambda order: order["id"]))
 
-    assert rejected(asyncio.run(main())) == [2, 3, 4]
+    assert rejected(asyncio.run(main())) == [2, 3]
 
 
 def test_protobuf_deserializer_rejects_only_invalid_records():
@@ -156,7 +157,7 @@ def test_failing_registry_makes_no_dead_letter(db, registry):
     topic.producer.produce(topic.name, registry.prefix(schema=json.dumps(ORDER)) + ORDER_21)
     assert topic.producer.flush(TIMEOUT) == 0
     page = "<html>maintenance</html>"
-    registry.faults += [None, (503, page), (401, "{}"), (404, page), (200, page)]
+    registry.faults += [None, (503, page), (401, "{}"), (404, page), (200, page), NOT_FOUND]
 
     service = Service(topic.name, **topic.settings(database_url=db.url))
     service.schema(SCHEMA)
@@ -168,6 +169,53 @@ def test_failing_registry_makes_no_dead_letter(db, registry):
     with running(service):
         db.has_committed(1)
     assert (db.column(BILLS), registry.faults) == ([21], [])
+
+
+def test_schema_id_is_the_records_fault_once_it_has_been_unknown_for_a_minute(
+    registry, monkeypatch
+):
+    clock = SimpleNamespace()
+    monkeypatch.setattr(_confluent, "time", clock)
+    decode = _confluent.adapt(AvroDeserializer(SchemaRegistryClient(registry.config)))
+
+    def outcome(second, schema_id, body=ORDER_21):
+        clock.monotonic = lambda: second
+        with pytest.raises((Reject, SchemaRegistryError)) as raised:
+            decode(schema_id.to_bytes(5) + body, Message(None, topic="orders"))
+        return "letter" if raised.type is Reject else "retry"
+
+    assert [outcome(0, 7), outcome(59, 7), outcome(60, 7)] == ["retry", "retry", "letter"]
+    # Another record of that ID does not wait again, but another ID does.
+    assert [outcome(60, 7, b"\x02"), outcome(60, 8)] == ["letter", "retry"]
+
+    registry.faults.append((503, "{}"))
+    assert [outcome(61, 8), outcome(500, 8), outcome(560, 8)] == ["retry", "retry", "letter"]
+
+
+@pytest.mark.parametrize("schema", ["<html>", "{", '{"type": "absent.Order"}', ""])
+def test_unreadable_schema_makes_no_dead_letter(registry, schema):
+    decoder = AvroDeserializer(SchemaRegistryClient(registry.config))
+
+    with pytest.raises(AssertionError, match="the decoder failed") as failure:
+        drill(registry.prefix(schema=schema) + ORDER_21).run(billing(decoder))
+    assert "dead letter: " not in str(failure.value)
+
+
+def test_handler_whose_tombstones_would_be_skipped_is_refused():
+    service = Service("billing")
+    service.schema(SCHEMA)
+
+    @service.on("orders", when_field={"type": "order"})
+    def store(order: Message[dict | None], tx: sqlite3.Connection): ...
+
+    with pytest.raises(Error, match="add a last handler for this topic"):
+        drill(None).run(service)
+
+    @service.on("orders")
+    def delete(order: Message[bytes | None], tx: sqlite3.Connection):
+        tx.execute("INSERT INTO bills VALUES (?)", [order.value is None])
+
+    drill(None).expect(BILLS, "1").run(service)
 
 
 def change_event(op, before, after, has_schema):

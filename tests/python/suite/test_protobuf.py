@@ -135,3 +135,20 @@ def test_failing_registry_is_no_fault_of_a_record(registry, fault):
     with pytest.raises(AssertionError, match="problem: ") as failure:
         drill(payload).expect(BILLS, "").run(billing(decoder))
     assert "dead letter: " not in str(failure.value)
+
+
+@pytest.mark.parametrize(
+    ("schema", "cause"),
+    [
+        ('syntax = "proto3";\nmessage Charge {\n  int64 cents = 1;\n}\n', "schema as text"),
+        ("package shop;\nmessage Charge {\n  optional int64 cents = 1;\n}\n", "schema as text"),
+        ("", "has no message"),
+    ],
+)
+def test_unreadable_schema_stops_the_partition_with_the_cause(registry, schema, cause):
+    payload = registry.prefix(schema=schema, schemaType="PROTOBUF") + index(0) + CENTS
+    decoder = ProtobufDeserializer(class_of("Charge"), None, SchemaRegistryClient(registry.config))
+
+    with pytest.raises(AssertionError, match=cause) as failure:
+        drill(payload).run(billing(decoder))
+    assert "dead letter: " not in str(failure.value)

@@ -144,7 +144,7 @@ const LAYERS: &[Layer] = &[
             "tenure-sink-postgres", "tenure-sink-postgres-sqlx", "tenure-sink-sqlite", "tenure-stored",
         ],
         others: &[
-            "anyhow", "axum", "base64", "bytes", "const-fnv1a-hash", "crc32fast", "futures", "hex", "humantime",
+            "anyhow", "axum", "base64", "bytes", "const-fnv1a-hash", "crc32fast", "futures", "hex", "humantime", "jiff",
             "metrics", "metrics-exporter-prometheus", "murmur2",
             "opentelemetry", "parking_lot", "regex", "serde", "serde_json", "strsim", "thiserror", "tokio", "tracing",
             "tracing-opentelemetry", "tracing-subscriber", "sqlx",

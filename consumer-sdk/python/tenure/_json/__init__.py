@@ -5,10 +5,11 @@ from typing import Any
 from pydantic import PydanticUserError, TypeAdapter, ValidationError
 from pydantic_core import ErrorDetails
 
-from .connect import envelope_payload
+from .._native import json_parts
 from .numbers import ExactNumbers
-from .shape import Shape
+from .shape import TIMES, Shape
 from .text import InvalidRecord
+from .times import Time, write_times
 
 
 class JsonDecoder:
@@ -22,6 +23,8 @@ class JsonDecoder:
             ) from error
 
         shape = Shape.of(adapter.core_schema)
+        self._shape = shape
+        self._has_times = any(map(shape.contains, TIMES))
         self._protect = ExactNumbers(shape).protect
         self._declares_envelope = bool(shape.child("schema").kinds | shape.child("payload").kinds)
 
@@ -30,41 +33,34 @@ class JsonDecoder:
         if record.startswith(b'{"') and not record.startswith(b'{"schema"'):
             return self._decode_exactly(record)
 
-        text = _without_prefix(record)
-        payload = envelope_payload(text)
+        try:
+            start, payload, times = json_parts(record)
+        except ValueError as error:
+            raise InvalidRecord(str(error)) from None
+
         if payload is None:
-            return self._decode_exactly(text)
+            return self._decode_exactly(record[start:])
         if not self._declares_envelope:
-            return self._decode_exactly(payload)
+            return self._decode_with_times(payload, times, "")
 
         try:
-            return self._decode_exactly(text)
+            return self._decode_with_times(record[start:], times, "/payload")
         except InvalidRecord as error:
             try:
-                return self._decode_exactly(payload)
+                return self._decode_with_times(payload, times, "")
             except InvalidRecord:
                 raise error from None
+
+    def _decode_with_times(self, text: bytes, times: list[Time], root: str) -> Any:
+        if times and self._has_times:
+            text = write_times(text, self._shape, times, root)
+        return self._decode_exactly(text)
 
     def _decode_exactly(self, text: bytes) -> Any:
         try:
             return self._validate(self._protect(text))
         except ValidationError as error:
             raise InvalidRecord("; ".join(map(_describe, error.errors()))) from None
-
-
-def _without_prefix(record: bytes) -> bytes:
-    """Removes a byte order mark, or the schema ID of Confluent's JSON Schema serializer."""
-    if record.startswith((b"\xff\xfe", b"\xfe\xff", b"{\0", b"[\0", b"\0{", b"\0[")):
-        raise InvalidRecord("the record is UTF-16: write UTF-8, or set a decoder")
-    if not record.startswith(b"\0") or len(record) < 5:
-        return record.removeprefix(b"\xef\xbb\xbf")
-
-    # Avro can look like a JSON number.
-    if record.startswith((b"{", b"["), 5):
-        return record[5:]
-    raise InvalidRecord(
-        "the record starts with a schema registry ID and is not JSON: set a decoder"
-    )
 
 
 def _describe(problem: ErrorDetails) -> str:

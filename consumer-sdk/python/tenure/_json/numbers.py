@@ -59,10 +59,7 @@ class ExactNumbers:
         if not _NUMBER.fullmatch(literal) or self._is_safe(literal):
             return token
 
-        shape = self._shape
-        for key in path:
-            shape = shape.child(key)
-
+        shape = self._shape.at(path)
         try:
             if literal == token:
                 return _rewrite(literal.decode(), shape).encode()

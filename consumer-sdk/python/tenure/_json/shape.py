@@ -10,7 +10,7 @@ _RECORDS = {"model-fields", "typed-dict", "dataclass-args", "arguments", "named-
 _SEQUENCES = {"list", "set", "frozenset", "deque", "generator", "tuple"}
 _MAPPINGS = {"dict", "frozendict", "ordered-dict", "counter"}
 _SCALARS = {"none", "bool", "int", "float", "decimal", "str", "bytes", "literal", "enum", "uuid"}
-_TIMES = {"date", "time", "datetime", "timedelta"}
+TIMES = {"date", "time", "datetime", "timedelta"}
 
 
 class _Choice(NamedTuple):
@@ -40,6 +40,19 @@ class Shape:
         """Whether the kind occurs at any depth."""
         roots = [*(choice.schema for choice in self._choices), *self._definitions.values()]
         return any(each["type"] == kind for each in _descendants(roots))
+
+    def has_absolute_time(self) -> bool:
+        """Whether an alternative is an instant or a duration."""
+        return any(
+            schema["type"] in ("datetime", "timedelta") and schema.get("tz_constraint") != "naive"
+            for schema, _, _ in self._choices
+        )
+
+    def at(self, path: list[str | int]) -> "Shape":
+        shape = self
+        for key in path:
+            shape = shape.child(key)
+        return shape
 
     def child(self, key: str | int) -> "Shape":
         if (known := self._children.get(key)) is not None:
@@ -74,7 +87,7 @@ class Shape:
             inner = [each for each in schema["choices"].values() if isinstance(each, Mapping)]
         elif kind == "chain":
             inner = schema["steps"][:1]
-        elif kind in _RECORDS | _SEQUENCES | _MAPPINGS | _SCALARS | _TIMES:
+        elif kind in _RECORDS | _SEQUENCES | _MAPPINGS | _SCALARS | TIMES:
             yield _Choice(schema, is_preprocessed, allows_extra)
             return
         else:

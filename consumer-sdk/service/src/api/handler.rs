@@ -136,6 +136,10 @@ where
         &self.topic.conditions
     }
 
+    fn accepts_tombstones(&self) -> bool {
+        std::any::type_name::<T>().starts_with("core::option::Option<")
+    }
+
     fn concurrency(&self) -> Option<usize> {
         self.topic.concurrency
     }

@@ -111,6 +111,7 @@ impl<T: Send + Sync + 'static, B> Topic<T, B> {
     /// As [`Topic::when_header`], for a field of the JSON value, such as `type` or `meta.type`.
     ///
     /// A field that is not a string is compared as it is written. A value that is not JSON becomes a dead letter.
+    /// A tombstone has no fields, so if `T` is an `Option`, the topic also needs a handler without such a condition.
     #[must_use]
     pub fn when_field(mut self, path: impl Into<String>, value: impl Into<String>) -> Self {
         Condition::Field(path.into(), vec![value.into()]).add_to(&mut self.conditions);

@@ -1,22 +1,37 @@
 //! The envelope that Kafka Connect's `JsonConverter` writes with `schemas.enable=true`.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use serde::de::{DeserializeOwned, Deserializer, Error, Visitor, value};
 use serde::{Deserialize, forward_to_deserialize_any};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
-/// Converting a decimal takes quadratic time. This is about 2,400 digits.
-const DECIMAL_BYTES_MAX: usize = 1000;
+use super::logical::{Logical, TimeValue};
+
+/// Each time has a copy of its pointer, so a long key above a long array would take quadratic memory.
+const POINTER_BYTES_MAX: usize = 1000;
+
+/// The payload of an envelope.
+#[derive(Debug)]
+pub struct Payload {
+    /// Its JSON, with each Base64 decimal replaced by its digits in quotes.
+    pub json: String,
+    /// Its dates, times and durations, by their offsets in `json`.
+    pub times: BTreeMap<usize, TimeValue>,
+}
+
+/// The times of a JSON text, by their offsets in it.
+pub(super) type Times = BTreeMap<usize, TimeValue>;
+
+pub(super) struct Envelope<'a> {
+    json: &'a [u8],
+    members: Members<'a>,
+}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Envelope<'a> {
+struct Members<'a> {
     schema: Value,
     #[serde(borrow)]
     payload: &'a RawValue,
@@ -27,25 +42,117 @@ impl<'a> Envelope<'a> {
         let first_key = json.trim_ascii_start().strip_prefix(b"{")?.trim_ascii_start();
         first_key.strip_prefix(br#""schema""#)?;
 
-        let envelope: Self = serde_json::from_slice(json).ok()?;
-        (envelope.schema.is_null() || envelope.schema["type"].is_string()).then_some(envelope)
+        let members: Members<'a> = serde_json::from_slice(json).ok()?;
+        let has_schema = members.schema.is_null() || members.schema["type"].is_string();
+        has_schema.then_some(Self { json, members })
     }
 
-    /// The payload, with each Base64 decimal replaced by its digits in quotes.
-    pub(super) fn payload(&self) -> Cow<'a, str> {
-        convert(&self.schema, self.payload)
+    /// The times, by their offsets in the whole envelope.
+    pub(super) fn times(&self) -> Result<Times, &'static str> {
+        let mut times = Times::new();
+        for (raw, logical) in self.search()? {
+            if let Logical::Time(time) = logical {
+                times.insert(offset_in(self.json, raw), time);
+            }
+        }
+        Ok(times)
+    }
+
+    pub(super) fn payload(&self) -> Result<Payload, &'static str> {
+        let source = self.members.payload.get();
+        let mut json = String::new();
+        let mut times = Times::new();
+        let mut copied = 0;
+
+        for (raw, logical) in self.search()? {
+            let start = offset_in(source.as_bytes(), raw);
+            json.push_str(&source[copied..start]);
+            copied = start + raw.get().len();
+
+            match logical {
+                Logical::Decimal(digits) => json.extend(["\"", &digits, "\""]),
+                Logical::Time(time) => {
+                    times.insert(json.len(), time);
+                    json.push_str(raw.get());
+                }
+            }
+        }
+
+        json.push_str(&source[copied..]);
+        Ok(Payload { json, times })
+    }
+
+    /// The values that have a logical type, in the order of the text.
+    fn search(&self) -> Result<Vec<(&'a RawValue, Logical)>, &'static str> {
+        let mut search = Search::default();
+        search.visit(&self.members.schema, self.members.payload)?;
+        search.found.sort_by_key(|(raw, _)| offset_in(self.json, raw));
+        Ok(search.found)
     }
 }
 
-fn convert<'a>(schema: &Value, raw: &'a RawValue) -> Cow<'a, str> {
-    let converted = match schema["type"].as_str() {
-        Some("bytes") if schema["name"] == DECIMAL => decimal(schema, raw),
-        Some("array") => array(&schema["items"], raw),
-        Some("map") => object(raw, |_| &schema["values"]),
-        Some("struct") => object(raw, |name| field(schema, name)),
-        _ => None,
-    };
-    converted.map_or(Cow::Borrowed(raw.get()), Cow::Owned)
+/// The position of `part`, which was borrowed from `json`.
+pub(super) fn offset_in(json: &[u8], part: &RawValue) -> usize {
+    part.get().as_ptr().addr() - json.as_ptr().addr()
+}
+
+/// Collects the values of a payload that have a logical type.
+#[derive(Default)]
+struct Search<'a> {
+    /// The JSON Pointer of the current value.
+    pointer: String,
+    found: Vec<(&'a RawValue, Logical)>,
+}
+
+impl<'a> Search<'a> {
+    fn visit(&mut self, schema: &Value, raw: &'a RawValue) -> Result<(), &'static str> {
+        match Logical::of(schema, raw, &self.pointer) {
+            Some(Logical::Time(_)) if self.pointer.len() > POINTER_BYTES_MAX => {
+                return Err("the keys that lead to a date or a time have more than 1,000 bytes");
+            }
+            Some(logical) => self.found.push((raw, logical)),
+            None => self.visit_children(schema, raw)?,
+        }
+        Ok(())
+    }
+
+    fn visit_children(&mut self, schema: &Value, raw: &'a RawValue) -> Result<(), &'static str> {
+        match schema["type"].as_str() {
+            Some("struct") => members(raw)
+                .try_for_each(|(name, member)| self.enter(&name, field(schema, &name), member)),
+            Some("array") => {
+                items(raw).try_for_each(|(at, item)| self.enter(&at, &schema["items"], item))
+            }
+            Some("map") if raw.get().starts_with('{') => {
+                members(raw).try_for_each(|(key, value)| self.enter(&key, &schema["values"], value))
+            }
+            // A map whose keys are not strings is an array of pairs.
+            Some("map") => items(raw).try_for_each(|(at, pair)| {
+                items(pair).zip(["keys", "values"]).try_for_each(|((side, part), name)| {
+                    self.descend(&format!("{at}/{side}"), &schema[name], part)
+                })
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    fn enter(&mut self, key: &str, schema: &Value, raw: &'a RawValue) -> Result<(), &'static str> {
+        self.descend(&key.replace('~', "~0").replace('/', "~1"), schema, raw)
+    }
+
+    /// `steps` is a part of a JSON Pointer.
+    fn descend(
+        &mut self,
+        steps: &str,
+        schema: &Value,
+        raw: &'a RawValue,
+    ) -> Result<(), &'static str> {
+        let length = self.pointer.len();
+        self.pointer.extend(["/", steps]);
+        let result = self.visit(schema, raw);
+        self.pointer.truncate(length);
+        result
+    }
 }
 
 fn field<'s>(schema: &'s Value, name: &str) -> &'s Value {
@@ -53,57 +160,15 @@ fn field<'s>(schema: &'s Value, name: &str) -> &'s Value {
     fields.find(|field| field["field"] == name).unwrap_or(&Value::Null)
 }
 
-fn array(schema: &Value, raw: &RawValue) -> Option<String> {
-    let items: Vec<&RawValue> = serde_json::from_str(raw.get()).ok()?;
-    let items: Vec<_> = items.into_iter().map(|item| convert(schema, item)).collect();
-    Some(format!("[{}]", items.join(",")))
+/// The members of an object. Any other value has none.
+fn members(raw: &RawValue) -> impl Iterator<Item = (String, &RawValue)> {
+    serde_json::from_str::<BTreeMap<String, &RawValue>>(raw.get()).unwrap_or_default().into_iter()
 }
 
-fn object<'s>(raw: &RawValue, schema_of: impl Fn(&str) -> &'s Value) -> Option<String> {
-    let members: BTreeMap<String, &RawValue> = serde_json::from_str(raw.get()).ok()?;
-    let mut texts = Vec::new();
-    for (name, member) in members {
-        let member = convert(schema_of(&name), member);
-        texts.push(format!("{}:{member}", Value::String(name)));
-    }
-    Some(format!("{{{}}}", texts.join(",")))
-}
-
-fn decimal(schema: &Value, raw: &RawValue) -> Option<String> {
-    let scale: i16 = schema["parameters"]["scale"].as_str()?.parse().ok()?;
-    let bytes = STANDARD.decode(serde_json::from_str::<String>(raw.get()).ok()?).ok()?;
-    if bytes.len() > DECIMAL_BYTES_MAX {
-        return None;
-    }
-
-    let is_negative = *bytes.first()? >= 0x80;
-    let (sign, digits) = (if is_negative { "-" } else { "" }, magnitude(&bytes, is_negative));
-    let places = usize::from(scale.unsigned_abs());
-    if scale <= 0 {
-        return Some(format!("\"{sign}{digits}{}\"", "0".repeat(places)));
-    }
-
-    let digits = format!("{digits:0>width$}", width = places + 1);
-    let (whole, fraction) = digits.split_at(digits.len() - places);
-    Some(format!("\"{sign}{whole}.{fraction}\""))
-}
-
-/// The decimal digits of a big-endian integer in two's complement, without its sign.
-fn magnitude(bytes: &[u8], is_negative: bool) -> String {
-    let mut reversed = vec![0_u32];
-    for (index, byte) in bytes.iter().enumerate() {
-        let mut carry = u32::from(if is_negative { !byte } else { *byte });
-        carry += u32::from(is_negative && index == bytes.len() - 1);
-        for digit in &mut reversed {
-            carry += *digit * 256;
-            (*digit, carry) = (carry % 10, carry / 10);
-        }
-        while carry > 0 {
-            reversed.push(carry % 10);
-            carry /= 10;
-        }
-    }
-    reversed.iter().rev().filter_map(|digit| char::from_digit(*digit, 10)).collect()
+/// The items of an array with their indexes. Any other value has none.
+fn items(raw: &RawValue) -> impl Iterator<Item = (String, &RawValue)> {
+    let items: Vec<&RawValue> = serde_json::from_str(raw.get()).unwrap_or_default();
+    items.into_iter().enumerate().map(|(at, item)| (at.to_string(), item))
 }
 
 /// Whether the struct `T` has a field of the envelope; `None` if `T` does not list its fields.

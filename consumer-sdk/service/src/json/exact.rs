@@ -11,14 +11,15 @@ use std::cell::{Cell, OnceCell};
 use serde::de::{DeserializeOwned, Error, Visitor};
 
 use self::adapter::Exact;
+use super::connect::Times;
 use super::number::{bare_words, is_double, shown};
 
 /// Python writes these words, which are not JSON. Their substitutes are, and they overflow every type but a float field.
 const NON_FINITE: [(&str, &str); 3] =
     [("NaN", "1e999991"), ("Infinity", "1e999992"), ("-Infinity", "-1e999992")];
 
-pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
-    let error = match Pass::new(json, false).decode() {
+pub(super) fn decode<T: DeserializeOwned>(json: &[u8], times: &Times) -> Result<T, String> {
+    let error = match Pass::new(json, times, false).decode() {
         Ok(value) => return Ok(value),
         Err(error) => error,
     };
@@ -26,7 +27,8 @@ pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
         return Err(error.to_string());
     };
 
-    Pass::new(&json, true).decode().map_err(|error| {
+    // An envelope is valid JSON, so this text has no times.
+    Pass::new(&json, &Times::new(), true).decode().map_err(|error| {
         format!("{error}; the record contains NaN or Infinity, which only f32 and f64 accept")
     })
 }
@@ -46,6 +48,7 @@ fn substitute_non_finite(json: &[u8]) -> Option<Vec<u8>> {
 /// The state of decoding one text.
 struct Pass<'a> {
     json: &'a [u8],
+    times: &'a Times,
     has_substitutes: bool,
     /// The literals that a double does not hold, ordered by that double's bits.
     inexact: OnceCell<Vec<(u64, &'a str)>>,
@@ -56,9 +59,9 @@ struct Pass<'a> {
 }
 
 impl<'a> Pass<'a> {
-    fn new(json: &'a [u8], has_substitutes: bool) -> Self {
+    fn new(json: &'a [u8], times: &'a Times, has_substitutes: bool) -> Self {
         let (inexact, rounded, is_probing) = Default::default();
-        Self { json, has_substitutes, inexact, rounded, is_probing }
+        Self { json, times, has_substitutes, inexact, rounded, is_probing }
     }
 
     fn decode<T: DeserializeOwned>(&self) -> serde_json::Result<T> {

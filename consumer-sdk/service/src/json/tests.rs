@@ -1,9 +1,12 @@
-use std::fmt::Debug;
+use std::collections::BTreeMap;
+use std::fmt::{self, Debug};
 
 use bigdecimal::BigDecimal;
-use jiff::Timestamp;
+use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, Utc};
+use jiff::SignedDuration;
 use rust_decimal::Decimal;
-use serde::Deserialize;
+use serde::de::{Error, Visitor};
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -28,8 +31,41 @@ enum Status {
 }
 
 #[derive(Deserialize)]
-struct Declared {
-    payload: Record<i64>,
+struct Declared<T> {
+    payload: Record<T>,
+}
+
+type Instant = DateTime<Utc>;
+
+#[derive(Deserialize)]
+struct Event {
+    v: Instant,
+    sent: Instant,
+}
+
+/// Reads a duration as `jiff` does with its feature `serde`.
+struct Span(SignedDuration);
+
+impl<'de> Deserialize<'de> for Span {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_str(Self(SignedDuration::ZERO))
+    }
+}
+
+impl Visitor<'_> for Span {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a duration")
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Self, E> {
+        text.parse().map(Self).map_err(E::custom)
+    }
+}
+
+fn joined<T: Debug>(items: impl IntoIterator<Item = T>) -> String {
+    Vec::from_iter(items.into_iter().map(|item| format!("{item:?}"))).join(" ")
 }
 
 fn field<T: DeserializeOwned>(record: &[u8]) -> Result<T, String> {
@@ -62,7 +98,16 @@ fn both(kind: &str, record: &[u8], expected: &str) -> Result<(String, String), S
         "string" => text(field(record)?),
         "money" => text(field::<Decimal>(record)?.to_string()),
         "decimal" => text(field::<BigDecimal>(record)?.to_plain_string()),
-        "time" => parsed(field::<String>(record)?.parse::<Timestamp>().unwrap(), expected),
+        "time" => parsed(field::<Instant>(record)?, expected),
+        "local" => parsed(field::<NaiveDateTime>(record)?, expected),
+        "date" => parsed(field::<NaiveDate>(record)?, expected),
+        "clock" => parsed(field::<NaiveTime>(record)?, expected),
+        "span" => parsed(field::<Span>(record)?.0, expected),
+        "times" => text(joined(field::<Vec<Option<Instant>>>(record)?.into_iter().flatten())),
+        "dates" => text(joined(field::<BTreeMap<String, NaiveDate>>(record)?.values())),
+        "pairs" => text(joined(field::<Vec<[Instant; 2]>>(record)?.concat())),
+        "event" => text(joined(decode(record).map(|Event { v, sent }| [v, sent])?)),
+        "enveloped time" => parsed(decode::<Declared<Instant>>(record)?.payload.v, expected),
         "list" => {
             let items = field::<Vec<Decimal>>(record)?;
             text(Vec::from_iter(items.iter().map(Decimal::to_string)).join(" "))
@@ -72,7 +117,7 @@ fn both(kind: &str, record: &[u8], expected: &str) -> Result<(String, String), S
         "bool" => parsed(field::<bool>(record)?, expected),
         "ints" => text(format!("{:?}", field::<Vec<i64>>(record)?)),
         "floats" => text(format!("{:?}", field::<Vec<f64>>(record)?)),
-        "envelope" => parsed(decode::<Declared>(record)?.payload.v, expected),
+        "envelope" => parsed(decode::<Declared<i64>>(record)?.payload.v, expected),
         "tagged" => parsed(decode(record).map(|Tagged::A { v }| v)?, expected),
         _ => panic!("unknown type {kind}"),
     })
@@ -99,6 +144,14 @@ fn records_of_real_producers_are_decoded_exactly_or_rejected() {
 }
 
 #[test]
+fn long_key_above_times_is_rejected_instead_of_copied_for_each() {
+    let schema = r#"{"type":"map","values":{"type":"int32","name":"io.debezium.time.Date"}}"#;
+    let record = format!(r#"{{"schema":{schema},"payload":{{"{}":1}}}}"#, "k".repeat(1000));
+
+    assert!(json_parts(record.as_bytes()).unwrap_err().contains("1,000 bytes"));
+}
+
+#[test]
 fn every_double_arrives_unchanged() {
     let doubles = (1..5000_u64).map(|n| f64::from_bits(n.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
     for double in doubles.filter(|double| double.is_finite()) {
@@ -118,7 +171,7 @@ fn shapes_without_inexact_numbers_are_decoded_as_by_serde_json() {
         Tuple(i16, f32),
         Struct { id: Option<u128> },
     }
-    type Shapes = (Vec<Variant>, std::collections::BTreeMap<i32, char>, (), bool, Value);
+    type Shapes = (Vec<Variant>, BTreeMap<i32, char>, (), bool, Value);
 
     let json = br#"[["Unit", {"Newtype": 1}, {"Tuple": [-2, 0.5]}, {"Struct": {"id": 3}}], {"-4": "x"}, null, true, [1.5]]"#;
     assert_eq!(decode::<Shapes>(json).unwrap(), serde_json::from_slice(json).unwrap());

@@ -20,6 +20,15 @@ pub(crate) fn hides<X: 'static>(earlier: &Arc<dyn Route<X>>, later: &Arc<dyn Rou
     earlier.conditions().iter().all(holds)
 }
 
+/// Whether `taker` selects every tombstone that has the headers which `other` requires.
+pub(crate) fn takes_tombstones_of<X: 'static>(
+    taker: &Arc<dyn Route<X>>,
+    other: &Arc<dyn Route<X>>,
+) -> bool {
+    let is_header = |condition: &Condition| matches!(condition, Condition::Header(..));
+    taker.conditions().iter().all(is_header) && hides(taker, other)
+}
+
 /// Combines the handlers of a topic. The first one whose conditions hold gets a record.
 pub(crate) fn combine<X: Send + 'static>(mut routes: Vec<Arc<dyn Route<X>>>) -> Arc<dyn Route<X>> {
     if routes.len() == 1 && routes[0].conditions().is_empty() {

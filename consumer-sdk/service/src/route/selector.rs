@@ -40,6 +40,11 @@ impl Selector {
         }
     }
 
+    /// Whether `self` is known to match every topic that `other` does.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        self.as_str() == other.as_str() || other.name().is_some_and(|name| self.matches(name))
+    }
+
     fn matches(&self, topic: &TopicName) -> bool {
         matches!(self, Self::Pattern(pattern) if pattern.is_match(topic.as_str().as_bytes()))
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use tenure_sdk::model::TopicName;
 
-use crate::route::condition::Condition;
+use crate::route::condition::{Condition, conditions_text};
 use crate::route::selection::Selection;
 use crate::route::selector::{Selector, select};
 use crate::route::{Route, router, selection};
@@ -44,7 +44,27 @@ impl<X: Send + 'static> Routes<X> {
         }
 
         let handlers = added.iter().map(|(_, route)| Arc::clone(route)).collect();
-        Ok(Self { selectors, handlers, outputs })
+        let routes = Self { selectors, handlers, outputs };
+        routes.check_tombstones()?;
+        Ok(routes)
+    }
+
+    /// Fails if a handler expects tombstones that would be skipped, because a condition on a field never selects one.
+    fn check_tombstones(&self) -> Result<()> {
+        let all = || self.selectors.iter().zip(&self.handlers);
+
+        for (selector, handler) in all().filter(|(_, handler)| handler.accepts_tombstones()) {
+            let mut of_topic = all().filter(|(other, _)| other.includes(selector));
+            ensure!(
+                of_topic.any(|(_, other)| router::takes_tombstones_of(other, handler)),
+                "topic {}: the handler with {} accepts tombstones, but a tombstone has no fields and would be \
+                 skipped; add a last handler for this topic without a condition on a field, which gets the \
+                 tombstones and the remaining records, or skip tombstones by declaring a value that is not optional",
+                selector.as_str(),
+                conditions_text(handler.conditions())
+            );
+        }
+        Ok(())
     }
 
     /// The topics that are given by name.

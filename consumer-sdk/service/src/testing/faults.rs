@@ -66,6 +66,10 @@ impl<X: Transaction> Route<X> for Observed<X> {
         self.route.conditions()
     }
 
+    fn accepts_tombstones(&self) -> bool {
+        self.route.accepts_tombstones()
+    }
+
     fn concurrency(&self) -> Option<usize> {
         self.route.concurrency()
     }

@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 
 use super::Pass;
 use super::fields::{self, Kind};
+use crate::json::connect::offset_in;
 
 pub(super) struct Exact<'p, 'a, T> {
     pub(super) inner: T,
@@ -55,6 +56,22 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Exact<'_, '_, D> {
         }
     }
 
+    /// The time types of `jiff` and `chrono` call this, whereas `String` calls `deserialize_string`.
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        if self.pass.times.is_empty() {
+            return self.inner.deserialize_str(self.pass.wrap(visitor));
+        }
+
+        let raw = <&RawValue>::deserialize(self.inner)?;
+        match self.pass.times.get(&offset_in(self.pass.json, raw)) {
+            Some(time) => fields::visit_time(time, visitor),
+            None => {
+                let mut again = serde_json::Deserializer::from_str(raw.get());
+                again.deserialize_str(visitor).map_err(Error::custom)
+            }
+        }
+    }
+
     deserialize_numbers! {
         deserialize_i8: Integer, deserialize_i16: Integer, deserialize_i32: Integer, deserialize_i64: Integer,
         deserialize_u8: Integer, deserialize_u16: Integer, deserialize_u32: Integer, deserialize_u64: Integer,
@@ -62,7 +79,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Exact<'_, '_, D> {
     }
 
     deserialize_others! {
-        deserialize_bool(), deserialize_char(), deserialize_str(), deserialize_string(), deserialize_bytes(),
+        deserialize_bool(), deserialize_char(), deserialize_string(), deserialize_bytes(),
         deserialize_byte_buf(), deserialize_option(), deserialize_unit(), deserialize_seq(), deserialize_map(),
         deserialize_identifier(), deserialize_ignored_any(),
         deserialize_unit_struct(name: &'static str),

@@ -1,10 +1,11 @@
-//! Converts a literal for a field that declares a numeric type. Each function also accepts it in quotes.
+//! Converts a literal for a field that declares a numeric type or a time. A numeric field also accepts it in quotes.
 
 use std::any::type_name;
 
 use serde::de::{Error, Unexpected, Visitor};
 
 use super::NON_FINITE;
+use crate::json::TimeValue;
 use crate::json::number::{Number, is_double, shown};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,6 +44,18 @@ pub(super) fn visit<'de, V: Visitor<'de>, E: Error>(
         Kind::F32 | Kind::F64 => float(kind, raw, literal, visitor),
         Kind::RustDecimal | Kind::BigDecimal => decimal(kind, raw, literal, visitor),
     }
+}
+
+/// Passes `time` to `visitor` as text. Types without a zone refuse an offset, and only their names tell them apart.
+pub(super) fn visit_time<'de, V: Visitor<'de>, E: Error>(
+    time: &TimeValue,
+    visitor: V,
+) -> Result<V::Value, E> {
+    let name = type_name::<V::Value>();
+    let is_civil = name.starts_with("jiff::civil::") || name.starts_with("chrono::naive::");
+
+    let text = if is_civil { &time.civil } else { &time.absolute };
+    visitor.visit_str(text.as_deref().ok_or_else(|| out_of_range::<E>(&time.literal))?)
 }
 
 fn integer<'de, V: Visitor<'de>, E: Error>(

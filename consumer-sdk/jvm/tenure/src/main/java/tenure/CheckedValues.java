@@ -52,11 +52,17 @@ final class CheckedValues extends BeanDeserializerModifier {
       return new Checked(jackson, CheckedValues::readWrappedDouble);
     }
 
+    if (!isOfJdk(type.getType())) {
+      return jackson;
+    }
+
     boolean isLenient =
         jackson instanceof StdScalarDeserializer && !(jackson instanceof ExactValues.Scalar);
-    return isLenient && isOfJdk(type.getType())
-        ? new Checked(jackson, CheckedValues::readScalar)
-        : jackson;
+    JsonDeserializer<?> checked =
+        isLenient ? new Checked(jackson, CheckedValues::readScalar) : jackson;
+    return Times.isTime(type.getBeanClass())
+        ? new TimeUnits(checked, JsonFormat.Value.empty())
+        : checked;
   }
 
   @Override

@@ -30,8 +30,7 @@ public interface Decoder<T extends @Nullable Object> {
    * one.
    */
   default Decoder<Optional<T>> optional() {
-    return record ->
-        record.payload() == null ? Optional.empty() : Optional.ofNullable(decode(record));
+    return new OptionalDecoder<>(this);
   }
 
   /**
@@ -44,7 +43,8 @@ public interface Decoder<T extends @Nullable Object> {
    *
    * <p>A number in an {@code Object} field keeps every digit, as a {@code BigDecimal} if it has a
    * fraction or an exponent. A number in an {@code Instant} or {@code Date} field is milliseconds
-   * since 1970; with a fraction, an {@code Instant} reads seconds.
+   * since 1970; with a fraction, an {@code Instant} reads seconds. If Kafka Connect's schema names
+   * the unit, every date, time and duration follows it instead, whatever its annotations.
    *
    * <p>A record becomes a dead letter if Jackson would have to guess what a value means, or would
    * drop a part of it. The rules of a type also apply to it as an element of an array or a
@@ -66,8 +66,9 @@ public interface Decoder<T extends @Nullable Object> {
    *   <li>{@code TimeZone}, {@code Locale}: {@code "Europe/Paris"}; {@code "de-CH"}. Rejected: an
    *       unknown zone; a script in place of the country, as in {@code "zh-Hant-TW"}.
    *   <li>{@code Instant}, {@code OffsetDateTime}, {@code ZonedDateTime}: ISO 8601 with an offset;
-   *       a number. Rejected: a number outside the years 1 to 9999, such as microseconds; digits
-   *       that may be a date, such as {@code "20231114"}.
+   *       a number. Rejected: a number outside the years 1 to 9999, such as microseconds;
+   *       milliseconds from 1968 to January 1978, which may be seconds; digits that may be a date,
+   *       such as {@code "20231114"}.
    *   <li>{@code LocalDate}: a date, also with the time 00:00; days since 1970. Rejected: any other
    *       time; a number outside the years 1 to 9999.
    *   <li>{@code LocalDateTime}, {@code LocalTime}: exactly their own parts. Rejected: an offset,
@@ -84,8 +85,10 @@ public interface Decoder<T extends @Nullable Object> {
    * <p>To read another form, declare it with the annotation {@code JsonValue}, {@code JsonCreator},
    * {@code JsonFormat} or {@code JsonDeserialize}. For example, {@code JsonFormat(shape = NUMBER)}
    * reads an enum by position, and {@code JsonFormat(pattern = "MILLIS")} gives a {@code Duration}
-   * its unit. A field with {@code JsonFormat} follows Jackson's own rules, as does a decoder with
-   * your {@code ObjectMapper}.
+   * its unit. An {@code Instant} reads seconds with {@code JsonFormat(with =
+   * READ_DATE_TIMESTAMPS_AS_NANOSECONDS)}, and any milliseconds if {@code without} names that
+   * feature. Otherwise a field with {@code JsonFormat} follows Jackson's own rules, as does a
+   * decoder with your {@code ObjectMapper}.
    */
   static <T> Decoder<T> json(Class<T> type) {
     return new Json<>(Json.MAPPER.constructType(type));

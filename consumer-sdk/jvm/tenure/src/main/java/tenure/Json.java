@@ -84,20 +84,26 @@ final class Json<T> implements Decoder<T> {
     int start = parts.integer();
     byte[] payload = parts.bytes();
     if (payload == null) {
-      return read(bytes, start);
+      return read(reader, bytes, start);
     }
+
+    List<ConnectTimes.Time> times = parts.list(ConnectTimes.Time::read);
     if (!mayBeEnvelope) {
-      return read(payload, 0);
+      return read(readerOf(times, ""), payload, 0);
     }
 
     try {
-      return read(bytes, start);
+      return read(readerOf(times, "/payload"), bytes, start);
     } catch (Reject notTheEnvelope) {
-      return read(payload, 0);
+      return read(readerOf(times, ""), payload, 0);
     }
   }
 
-  private T read(byte[] json, int start) throws InvalidDefinitionException {
+  private ObjectReader readerOf(List<ConnectTimes.Time> times, String root) {
+    return reader.withAttribute(ConnectTimes.class, new ConnectTimes(times, root));
+  }
+
+  private T read(ObjectReader reader, byte[] json, int start) throws InvalidDefinitionException {
     T value;
     try {
       value = reader.readValue(json, start, json.length - start);

@@ -39,7 +39,7 @@ final class Meanings {
       require(
           !ORDINAL.matcher(text).matches() || isNameOf(constant, text),
           "is not the name of a constant: declare an enum's numbers with @JsonValue");
-    } else if (Times.isTime(value)) {
+    } else if (Times.isTime(value.getClass())) {
       Times.check(token, text, value);
     } else if (!(value instanceof Number)) {
       require(!token.isNumeric() && !token.isBoolean(), "is not a string");

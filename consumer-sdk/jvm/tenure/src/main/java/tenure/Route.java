@@ -21,6 +21,7 @@ record Route(Topic<?> topic, boolean takesBatches, BatchHandler<@Nullable Object
     out.text(topic.name).pairs(topic.headers).pairs(topic.fields).flag(takesBatches);
     out.integer(topic.shares == null ? -1 : Boolean.compare(topic.shares, false));
     out.integer(topic.concurrency).integer(topic.deadlineMs);
+    out.flag(topic.decoder instanceof OptionalDecoder);
   }
 
   @Nullable Object decode(Call.Entry entry) throws Exception {

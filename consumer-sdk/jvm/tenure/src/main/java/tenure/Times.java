@@ -19,6 +19,7 @@ import java.time.format.ResolverStyle;
 import java.time.temporal.TemporalAccessor;
 import java.util.Calendar;
 import java.util.Date;
+import java.util.List;
 import java.util.Locale;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -33,8 +34,17 @@ final class Times {
 
   private static final Instant LAST = Instant.parse("9999-12-31T23:59:59.999999999Z");
 
+  private static final List<Class<?>> TYPES =
+      List.of(
+          TemporalAccessor.class,
+          Duration.class,
+          Date.class,
+          Calendar.class,
+          XMLGregorianCalendar.class);
+
   private static final int NANO_DIGITS = 9;
   private static final Pattern NUMBER = Pattern.compile("-?[\\d.]+");
+  private static final Pattern SHORT_INTEGER = Pattern.compile("-?\\d{1,18}");
   private static final Pattern MIDNIGHT = Pattern.compile(".*T00:00(:00(\\.0*)?)?Z?");
 
   /** From 2023 to 20231114221320. */
@@ -51,8 +61,23 @@ final class Times {
 
   private Times() {}
 
-  static boolean isTime(Object value) {
-    return value instanceof TemporalAccessor || value instanceof Duration || isLegacy(value);
+  static boolean isTime(Class<?> type) {
+    for (Class<?> time : TYPES) {
+      if (time.isAssignableFrom(type)) {
+        return true;
+      }
+    }
+    return false;
+  }
+
+  /** Whether {@code text} is an integer, other than 0, that as seconds is within the years. */
+  static boolean mayBeSeconds(String text) {
+    if (!SHORT_INTEGER.matcher(text.trim()).matches()) {
+      return false;
+    }
+
+    long count = Long.parseLong(text.trim());
+    return count != 0 && count >= FIRST.getEpochSecond() && count <= LAST.getEpochSecond();
   }
 
   static void check(JsonToken token, String text, Object value) {

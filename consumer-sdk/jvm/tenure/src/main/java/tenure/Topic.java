@@ -59,7 +59,12 @@ public final class Topic<T extends @Nullable Object> {
     return copy;
   }
 
-  /** Takes only records whose JSON field, such as {@code order.type}, has one of {@code values}. */
+  /**
+   * Takes only records whose JSON field, such as {@code order.type}, has one of {@code values}.
+   *
+   * <p>A tombstone has no fields, so with {@link Decoder#optional} the topic also needs a handler
+   * without such a condition.
+   */
   public Topic<T> whenField(String path, String... values) {
     Topic<T> copy = copy();
     copy.fields.addAll(alternatives(path, values));

@@ -2,6 +2,7 @@ package tenure;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.fasterxml.jackson.core.type.TypeReference;
 import java.util.List;
@@ -83,6 +84,19 @@ class DecoderTest extends Fixture {
         (cents, tx) -> execute(tx, "INSERT INTO bills VALUES (" + cents.value().orElse(0L) + ")");
     Service service = service().on(Topic.of(name, Decoder.json(Long.class).optional()), handler);
     drill(5).send(name, "key", null).expect(BILLS, "0\n5").run(service);
+  }
+
+  @Test
+  void handlerWhoseTombstonesWouldBeSkippedIsRefused() {
+    Topic<Optional<Object>> all = Topic.of(name, Decoder.json(Object.class).optional());
+    Topic<Optional<Object>> sales = all.whenField("type", "sale");
+    Handler<Optional<Object>> handler = (event, tx) -> execute(tx, "INSERT INTO bills VALUES (1)");
+    Drill drill = new Drill().send(name, "key", null).expect(BILLS, "1");
+
+    Exception refusal =
+        assertThrows(TenureException.class, () -> drill.run(service().on(sales, handler)));
+    assertContains(refusal.getMessage(), "add a last handler for this topic");
+    drill.run(service().on(sales, handler).on(all, handler));
   }
 
   @Test

@@ -129,6 +129,16 @@ class FieldTypeTest {
 
   private record Local(@JsonFormat(pattern = "yyyy-MM-dd'T'HH:mm", timezone = "UTC") Date v) {}
 
+  private record UnixSeconds(
+      @JsonFormat(with = JsonFormat.Feature.READ_DATE_TIMESTAMPS_AS_NANOSECONDS) Instant v) {}
+
+  private record UnixMillis(
+      @JsonFormat(without = JsonFormat.Feature.READ_DATE_TIMESTAMPS_AS_NANOSECONDS) Instant v) {}
+
+  private record AnyNumber(@JsonFormat(shape = JsonFormat.Shape.NUMBER) Instant v) {}
+
+  private record Compact(@JsonFormat(pattern = "yyyyMMddHH", timezone = "UTC") Instant v) {}
+
   private record Sparse(@JsonSetter(contentNulls = Nulls.SKIP) int[] v) {}
 
   private record Filtered(@JsonIgnoreProperties("2") Map<Integer, String> v) {}
@@ -192,6 +202,10 @@ class FieldTypeTest {
       EnumMap<Status, Integer> byStatus,
       Filtered filtered,
       Instant instant,
+      UnixSeconds unixSeconds,
+      UnixMillis unixMillis,
+      AnyNumber anyNumber,
+      Compact compact,
       OffsetDateTime offsetTime,
       ZonedDateTime zonedTime,
       LocalDate day,
@@ -367,6 +381,16 @@ class FieldTypeTest {
         instant | 1700000000.1234567891 | !
         instant | 1.700000000123E12 | !
         instant | 1e100 | !
+        instant | 1700000000 | !
+        instant | "1700000000" | !
+        instant | 253402300799 | !
+        instant | -1 | !
+        instant | 0 | "1970-01-01T00:00:00Z"
+        offsetTime | 1700000000 | !
+        anyNumber | {"v":1700000000} | !
+        unixSeconds | {"v":1700000000} | {"v":"2023-11-14T22:13:20Z"}
+        unixMillis | {"v":1700000000} | {"v":"1970-01-20T16:13:20Z"}
+        compact | {"v":"2023111422"} | {"v":"2023111422"}
         instant | 1700000000123456 | !
         instant | "20231114" | !
         instant | "2023-11-14T22:13:20" | !

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.DynamicTest.dynamicTest;
 
+import com.fasterxml.jackson.annotation.JsonFormat;
 import com.fasterxml.jackson.annotation.JsonSubTypes;
 import com.fasterxml.jackson.annotation.JsonTypeInfo;
 import com.fasterxml.jackson.core.type.TypeReference;
@@ -15,7 +16,11 @@ import java.math.BigDecimal;
 import java.math.BigInteger;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.time.Instant;
+import java.time.LocalDate;
+import java.time.LocalDateTime;
+import java.time.LocalTime;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
@@ -49,7 +54,19 @@ class JsonTest {
 
   private record Field<T>(T v) {}
 
-  private record Envelope(Field<Long> payload) {}
+  private record Envelope<T>(Field<T> payload) {}
+
+  /** Jackson buffers the members that precede the type's name. */
+  @JsonTypeInfo(use = JsonTypeInfo.Id.NAME, property = "kind")
+  @JsonSubTypes(@JsonSubTypes.Type(value = Sent.class, name = "a"))
+  private interface Event {}
+
+  private record Sent(@JsonFormat(pattern = "yyyyMMddX") Instant v, Instant sent) implements Event {
+    @Override
+    public String toString() {
+      return v + " " + sent;
+    }
+  }
 
   @JsonTypeInfo(use = JsonTypeInfo.Id.NAME, property = "kind")
   @JsonSubTypes(@JsonSubTypes.Type(value = A.class, name = "a"))
@@ -110,6 +127,16 @@ class JsonTest {
       case "single" -> field(record, new TypeReference<Field<Float>>() {});
       case "string" -> field(record, new TypeReference<Field<String>>() {});
       case "time" -> field(record, new TypeReference<Field<Instant>>() {});
+      case "local" -> field(record, new TypeReference<Field<LocalDateTime>>() {}).toString();
+      case "date" -> field(record, new TypeReference<Field<LocalDate>>() {}).toString();
+      case "clock" -> field(record, new TypeReference<Field<LocalTime>>() {});
+      case "span" -> field(record, new TypeReference<Field<Duration>>() {});
+      case "times" -> plain(field(record, new TypeReference<Field<List<Instant>>>() {}));
+      case "pairs" -> plain(field(record, new TypeReference<Field<List<List<Instant>>>>() {}));
+      case "dates" ->
+          plain(
+              List.copyOf(
+                  field(record, new TypeReference<Field<Map<String, LocalDate>>>() {}).values()));
       case "any" -> plain(field(record, new TypeReference<Field<Object>>() {}));
       case "money", "decimal" -> plain(field(record, new TypeReference<Field<BigDecimal>>() {}));
       case "list" -> plain(field(record, new TypeReference<Field<List<BigDecimal>>>() {}));
@@ -117,7 +144,9 @@ class JsonTest {
       case "bool" -> field(record, new TypeReference<Field<Boolean>>() {}).toString();
       case "ints" -> Arrays.toString(field(record, new TypeReference<Field<long[]>>() {}));
       case "floats" -> Arrays.toString(field(record, new TypeReference<Field<double[]>>() {}));
-      case "envelope" -> Decoder.json(Envelope.class).decode(record).payload().v();
+      case "envelope" -> enveloped(record, new TypeReference<Envelope<Long>>() {});
+      case "enveloped time" -> enveloped(record, new TypeReference<Envelope<Instant>>() {});
+      case "event" -> Decoder.json(Event.class).decode(record).toString();
       case "tagged" -> ((A) Decoder.json(Tagged.class).decode(record)).v();
       default -> throw new IllegalArgumentException("unknown type " + type);
     };
@@ -129,13 +158,20 @@ class JsonTest {
       case "wide" -> new BigInteger(text);
       case "float", "tagged" -> Double.valueOf(text.replace("inf", "Infinity"));
       case "single" -> Float.valueOf(text);
-      case "time" -> Instant.parse(text);
+      case "time", "enveloped time" -> Instant.parse(text);
+      case "clock" -> LocalTime.parse(text);
+      case "span" -> Duration.parse(text);
       default -> text;
     };
   }
 
   private static <T> T field(RawRecord record, TypeReference<Field<T>> type) throws Exception {
     return Decoder.json(type).decode(record).v();
+  }
+
+  private static <T> T enveloped(RawRecord record, TypeReference<Envelope<T>> type)
+      throws Exception {
+    return Decoder.json(type).decode(record).payload().v();
   }
 
   private static String plain(Object value) {

@@ -199,6 +199,11 @@ impl World {
             }
         }
 
+        // A restart falls into an outage of the sinks too rarely, so some runs begin with one.
+        if self.plan.seed.is_multiple_of(16) {
+            self.sinks_down_until = nanos(FAULTS_FROM_MS / 2);
+        }
+
         self.after(nanos(3_700), Event::Mend { fault: Fault::Insist });
         let count = self.rng.within(10, 16);
         for _ in 0..count {

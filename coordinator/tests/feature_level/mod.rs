@@ -75,7 +75,8 @@ async fn leader_among_nodes_of_an_earlier_release_defers_requests_and_changes_no
     let after = state_of(&first);
     assert_eq!((after.level, after.time, &after.groups), (LEVEL, before.time, &before.groups));
 
-    let (second, third) = (upgrade(second, &settings[1]).await, upgrade(third, &settings[2]).await);
+    let second = upgrade(second, &settings[1]).await;
+    let third = upgrade(third, &settings[2]).await;
     let nodes = [first, second, third];
     let resume = async || resume_ann(&nodes[leader_of(&nodes).await]).await.ok();
     assert_eq!(until_some("the old session", resume).await.joined.feature_level, NEWEST.0);

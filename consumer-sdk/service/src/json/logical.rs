@@ -121,7 +121,8 @@ fn decimal(base64: &str, scale: i16) -> Option<String> {
     }
 
     let is_negative = *bytes.first()? >= 0x80;
-    let (sign, digits) = (if is_negative { "-" } else { "" }, magnitude(&bytes, is_negative));
+    let sign = if is_negative { "-" } else { "" };
+    let digits = magnitude(&bytes, is_negative);
     let places = usize::from(scale.unsigned_abs());
     if scale <= 0 {
         return Some(format!("{sign}{digits}{}", "0".repeat(places)));
@@ -140,7 +141,8 @@ fn magnitude(bytes: &[u8], is_negative: bool) -> String {
         carry += u32::from(is_negative && index == bytes.len() - 1);
         for digit in &mut reversed {
             carry += *digit * 256;
-            (*digit, carry) = (carry % 10, carry / 10);
+            *digit = carry % 10;
+            carry /= 10;
         }
         while carry > 0 {
             reversed.push(carry % 10);

@@ -449,7 +449,8 @@ async fn drain_call_sets_and_lifts_the_drain_of_a_member() {
     let _ann = client.open(steady("ann", 1)).await.unwrap();
 
     for undrain in [false, true] {
-        let (group, member) = (GROUP.to_owned(), "ann".to_owned());
+        let group = GROUP.to_owned();
+        let member = "ann".to_owned();
         let request = v1::DrainRequest { context: operator("maintenance"), group, member, undrain };
         client.operator.drain(request).await.unwrap();
 

@@ -59,7 +59,9 @@ async fn member_that_would_reorder_letters_is_not_attached() {
     let _ann = client.open(steady("ann", 1)).await.unwrap();
     let mut letters = v1::letters_client::LettersClient::new(channel(node.client_address()).await);
     let mut attach = async |keeps_order| {
-        let (group, member, secret) = (GROUP.to_owned(), "ann".to_owned(), SECRET.to_vec());
+        let group = GROUP.to_owned();
+        let member = "ann".to_owned();
+        let secret = SECRET.to_vec();
         let first = v1::LetterReport { group, member, secret, keeps_order, ..Default::default() };
         letters.attach(tokio_stream::once(first)).await.map(drop)
     };

@@ -41,6 +41,28 @@ impl Record {
         NextOffset::new(self.offset.get().saturating_add(1)).unwrap_or(self.offset)
     }
 
+    /// The approximate memory of the record: its key, value and headers, and a fixed overhead. Limits in bytes count this.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        let length = |payload: &Option<Payload>| payload.as_deref().map_or(0, <[u8]>::len);
+        let headers = self.headers.iter();
+        let header_bytes: usize =
+            headers.map(|(name, value)| Self::header_bytes(name, value.as_deref())).sum();
+
+        size_of::<Self>() + length(&self.key) + length(&self.value) + header_bytes
+    }
+
+    /// What one header adds to [`Record::size_bytes`], for a source that has not made the record yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn header_bytes(name: &str, value: Option<&[u8]>) -> usize {
+        /// The name and the value are allocated separately.
+        const ALLOCATOR_BYTES: usize = 2 * 16;
+
+        let length = name.len() + value.map_or(0, <[u8]>::len);
+        size_of::<(String, Option<Bytes>)>() + ALLOCATOR_BYTES + length
+    }
+
     /// Name of the effect of this record: `topic id/partition/offset`. The epoch is not in it, or the next owner's
     /// replay would have a new one.
     #[must_use]
@@ -82,7 +104,7 @@ pub enum ResetPolicy {
 pub struct ReadAhead {
     /// Records. Default 1000.
     pub records: usize,
-    /// Bytes of keys and values. Default 8 MiB.
+    /// The sum of [`Record::size_bytes`]. Default 8 MiB.
     pub bytes: usize,
 }
 

@@ -5,7 +5,7 @@ use std::vec;
 
 use tenure_model::NextOffset;
 
-use crate::source::{Fetched, Payload, Record, SourceError};
+use crate::source::{Fetched, Record, SourceError};
 
 /// Keeps records in the pieces that the source made, so that a piece that is wanted as it is moves as it is.
 #[derive(Debug, Default)]
@@ -35,18 +35,12 @@ pub(super) struct Room {
     pub(super) before: Option<NextOffset>,
 }
 
-/// Bytes of key and value.
-pub(super) fn size_of(record: &Record) -> usize {
-    let length = |payload: &Option<Payload>| payload.as_deref().map_or(0, <[u8]>::len);
-    length(&record.key) + length(&record.value)
-}
-
 impl Buffer {
     pub(super) fn push(&mut self, records: Vec<Record>) {
         if records.is_empty() {
             return;
         }
-        let size_bytes = records.iter().map(size_of).sum();
+        let size_bytes = records.iter().map(Record::size_bytes).sum();
         self.record_count += records.len();
         self.size_bytes += size_bytes;
         self.pieces.push_back(Piece { records: records.into_iter(), size_bytes });
@@ -113,7 +107,7 @@ impl Buffer {
     pub(super) fn pop(&mut self) -> Option<Record> {
         let piece = self.pieces.front_mut()?;
         let record = piece.records.next()?;
-        let size_bytes = size_of(&record);
+        let size_bytes = record.size_bytes();
         piece.size_bytes -= size_bytes;
         if piece.records.as_slice().is_empty() {
             self.pieces.pop_front();
@@ -147,7 +141,7 @@ impl Buffer {
         let Some(piece) = self.pieces.front_mut() else { return taken };
         let (mut count, mut size_bytes) = (0, 0_usize);
         for next in piece.records.as_slice() {
-            let with_it = size_bytes + size_of(next);
+            let with_it = size_bytes + next.size_bytes();
             let is_full =
                 taken.len() + count >= room.records || bytes.saturating_add(with_it) > room.bytes;
             if is_full && taken.len() + count > 0 || !is_before(next, room.before) {
@@ -176,6 +170,8 @@ mod tests {
 
     use super::*;
 
+    const RECORD_BYTES: usize = size_of::<Record>() + 10;
+
     fn records(offsets: std::ops::Range<u64>) -> Vec<Record> {
         let index = PartitionIndex::new(0).unwrap();
         let record = |offset: u64| Record {
@@ -203,9 +199,9 @@ mod tests {
     #[test]
     fn whole_pieces_and_a_part_of_the_next_fill_the_room() {
         let mut buffer = buffer(&[0..3, 3..5, 5..9]);
-        let room = Room { records: 7, bytes: 1000, before: None };
+        let room = Room { records: 7, bytes: usize::MAX, before: None };
         assert_eq!(offsets(&buffer.take(room)), [0, 1, 2, 3, 4, 5, 6]);
-        assert_eq!((buffer.record_count(), buffer.size_bytes()), (2, 20));
+        assert_eq!((buffer.record_count(), buffer.size_bytes()), (2, 2 * RECORD_BYTES));
         assert_eq!(offsets(&buffer.take(room)), [7, 8]);
         assert!(buffer.is_empty() && buffer.take(room).is_empty());
     }
@@ -213,10 +209,24 @@ mod tests {
     #[test]
     fn bytes_bound_what_is_taken_but_a_large_record_passes_alone() {
         let mut buffer = buffer(std::slice::from_ref(&(0..4)));
-        assert_eq!(offsets(&buffer.take(Room { records: 9, bytes: 25, before: None })), [0, 1]);
+        let room = Room { records: 9, bytes: 3 * RECORD_BYTES - 1, before: None };
+        assert_eq!(offsets(&buffer.take(room)), [0, 1]);
         assert_eq!(offsets(&buffer.take(Room { records: 9, bytes: 1, before: None })), [2]);
         assert_eq!(buffer.pop().map(|record| record.offset.get()), Some(3));
         assert_eq!((buffer.record_count(), buffer.size_bytes()), (0, 0));
+    }
+
+    #[test]
+    fn headers_count_toward_the_bytes() {
+        let mut traced = records(0..4);
+        for record in &mut traced {
+            record.headers.push(("trace".to_owned(), Some(vec![0; 6000].into())));
+        }
+        let mut buffer = Buffer::default();
+        buffer.push(traced);
+
+        let room = Room { records: 9, bytes: 15_000, before: None };
+        assert_eq!(offsets(&buffer.take(room)), [0, 1]);
     }
 
     #[test]
@@ -227,7 +237,10 @@ mod tests {
         buffer.take_in(Fetched::Passed(at(4)), at(0)).unwrap();
         assert_eq!((buffer.end(), buffer.take_passed()), (Some(at(4)), None));
         buffer.take_in(Fetched::Records(records(4..6)), at(5)).unwrap();
-        assert_eq!(offsets(&buffer.take(Room { records: 9, bytes: 99, before: None })), [0, 1, 5]);
+        assert_eq!(
+            offsets(&buffer.take(Room { records: 9, bytes: usize::MAX, before: None })),
+            [0, 1, 5]
+        );
         assert_eq!((buffer.end(), buffer.take_passed()), (None, None));
         buffer.pass(at(7));
         assert_eq!((buffer.take_passed(), buffer.take_passed()), (Some(at(7)), None));
@@ -236,7 +249,7 @@ mod tests {
     #[test]
     fn nothing_is_taken_from_the_end_on() {
         let mut buffer = buffer(&[0..2, 2..6]);
-        let room = Room { records: 9, bytes: 1000, before: NextOffset::new(4).ok() };
+        let room = Room { records: 9, bytes: usize::MAX, before: NextOffset::new(4).ok() };
         assert_eq!(offsets(&buffer.take(room)), [0, 1, 2, 3]);
         assert!(buffer.take(room).is_empty());
         assert_eq!(offsets(&buffer.iter().cloned().collect::<Vec<_>>()), [4, 5]);

@@ -23,7 +23,7 @@ use crate::source::{Record, RecordStream};
 pub struct Limits {
     /// Maximum number of records; 0 counts as 1. Default 500.
     pub records: usize,
-    /// Maximum size of the keys and values. A larger record forms a batch of its own. Default 4 MiB.
+    /// Maximum sum of [`Record::size_bytes`]. A larger record forms a batch of its own. Default 4 MiB.
     pub bytes: usize,
     /// How long to wait for more records after the first. The first batch of a grant does not wait. Default 10 ms.
     pub wait: Duration,

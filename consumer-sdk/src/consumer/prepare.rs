@@ -22,7 +22,7 @@ use tenure_model::{NextOffset, Partition, Tick, TopicName};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::buffer::{Buffer, size_of};
+use super::buffer::Buffer;
 use super::errors::panic_text;
 use crate::coordinator::Coordinator;
 use crate::session::Preparing;
@@ -320,13 +320,13 @@ impl Ahead {
     }
 
     fn push(&mut self, records: Vec<Record>, limits: ReadAhead) {
-        self.bytes += records.iter().map(size_of).sum::<usize>();
+        self.bytes += records.iter().map(Record::size_bytes).sum::<usize>();
         self.next = records.last().map_or(self.next, Record::next);
         self.records.extend(records);
         self.passed = None;
         while self.records.len() > limits.records || self.bytes > limits.bytes {
             let Some(oldest) = self.records.pop_front() else { break };
-            self.bytes -= size_of(&oldest);
+            self.bytes -= oldest.size_bytes();
             self.from = oldest.next();
         }
     }

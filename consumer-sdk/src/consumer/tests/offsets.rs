@@ -225,10 +225,10 @@ async fn batch_keeps_to_its_limits() {
     let Open { mut input, .. } = open;
     let mut lengths = Vec::new();
     while lengths.iter().sum::<usize>() < 250 {
-        let limits = Limits { records: 120, bytes: 64, wait: Duration::from_millis(1) };
+        let limits = Limits { records: 120, bytes: 2000, wait: Duration::from_millis(1) };
         let batch = input.next_batch(&limits).await.unwrap();
-        let bytes: usize = batch.iter().map(|record| record.value.as_ref().unwrap().len()).sum();
-        assert!(bytes <= 64 && batch.len() <= 120, "{bytes} bytes, {} records", batch.len());
+        let bytes: usize = batch.iter().map(crate::source::Record::size_bytes).sum();
+        assert!(bytes <= 2000 && batch.len() <= 120, "{bytes} bytes, {} records", batch.len());
         lengths.push(batch.len());
     }
     assert_eq!(lengths.iter().sum::<usize>(), 250);

@@ -7,12 +7,15 @@ mod faults;
 use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
+use rand::distr::{Alphanumeric, SampleString};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use tenure::NoTx;
 use tenure::prelude::*;
 use tenure::sdk::sink::SinkError;
+use tenure_harness::cluster::Cluster;
 use tenure_harness::pipeline::{Output, Pipeline};
+use tenure_harness::servers::{Access, SecuredKafka, require};
 
 use crate::embedded::{Embed, Running, TIMEOUT, bill, bills_pipeline, eventually, start};
 
@@ -29,6 +32,11 @@ async fn note(cents: Message<i64>, _: &mut NoTx, calls: Calls) -> Result<()> {
 
 fn noting(pipeline: &Pipeline, letters: &str, calls: &Calls) -> Service<NoTx, Calls> {
     pipeline.service(&[(TOPIC, letters)]).with_state(Arc::clone(calls)).on(&*pipeline.name, note)
+}
+
+/// Compresses to three quarters of its length.
+fn incompressible(length: usize) -> String {
+    Alphanumeric.sample_string(&mut rand::rng(), length)
 }
 
 fn await_call(calls: &Calls, value: i64) {
@@ -115,10 +123,88 @@ fn letter_that_is_rejected_again_keeps_its_origin() {
 }
 
 #[test]
+fn record_that_fitted_its_topic_by_compression_fits_as_a_letter() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let letters = Output::new(pipeline.kafka, 1, &[]);
+    let large = "confirmed".repeat(250_000);
+
+    let mut config = pipeline.kafka.client_config();
+    config.set("compression.type", "zstd").set("message.max.bytes", "10000000");
+    let producer: BaseProducer = config.create().unwrap();
+    producer.send(BaseRecord::<(), _>::to(&pipeline.name).payload(&large)).unwrap();
+    producer.flush(TIMEOUT).unwrap();
+
+    let _running = start(noting(&pipeline, &letters.topic, &Calls::default()));
+    assert!(letters.values(1) == large);
+}
+
+#[test]
+fn reason_is_shortened_until_the_letter_fits() {
+    async fn refuse(_: Message, _: &mut NoTx) -> Result<()> {
+        Err(reject(format!("declined: {}", incompressible(1000))))
+    }
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let letters = Output::new(pipeline.kafka, 1, &[("max.message.bytes", "700")]);
+    pipeline.produce(0, &["1"]);
+
+    let service = pipeline.service(&[(TOPIC, &letters.topic)]);
+    let _running = start(service.on(Topic::raw(&pipeline.name), refuse));
+
+    let (_, mut letter) = letters.wait_for(1).remove(0);
+    let (name, reason) = letter.headers.pop().unwrap();
+    let reason = String::from_utf8(reason.unwrap()).unwrap();
+    assert_eq!((&*name, reason.len()), ("tenure-reason", 100));
+    assert!(reason.starts_with("declined: "), "{reason}");
+}
+
+#[test]
+fn letter_topic_needs_the_write_acl_and_no_other() {
+    let Some(secured) = require(SecuredKafka::shared()) else { return };
+    let input = secured.admin().new_topic("orders", 1);
+    secured.admin().produce(&input, 0, &["-1"]);
+    secured.allow(SecuredKafka::USER, Access::ReadTopic(&input));
+    secured.allow(SecuredKafka::USER, Access::ReadGroup(&input));
+    let cluster = Cluster::start(1);
+    let service = |letters: &Output| {
+        let lookup = |name: &str| (name == TOPIC).then(|| letters.topic.clone());
+        let mut settings = tenure::Settings::from_variables(&input, lookup).unwrap();
+        settings.kafka = secured.settings();
+        settings.coordinators = cluster.addresses().to_vec();
+        Service::new(settings).with_state(Calls::default()).on(&*input, note)
+    };
+
+    let [hidden, readable, writable] = [(); 3].map(|()| Output::new(secured.admin(), 1, &[]));
+    secured.allow(SecuredKafka::USER, Access::ReadTopic(&readable.topic));
+    for letters in [&hidden, &readable] {
+        let error = start(service(letters)).error();
+        assert!(error.contains("allows WRITE") && error.contains(&letters.topic), "{error}");
+    }
+
+    secured.allow(SecuredKafka::USER, Access::WriteTopic(&writable.topic));
+    let _running = start(service(&writable));
+    assert_eq!(writable.values(1), "-1");
+}
+
+#[test]
+fn deleted_letter_topic_is_named_as_the_cause() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let letters = Output::new(pipeline.kafka, 1, &[]);
+    pipeline.produce(0, &["-1"]);
+    let _running = start(noting(&pipeline, &letters.topic, &Calls::default()));
+    letters.wait_for(1);
+
+    pipeline.kafka.delete_topic(&letters.topic);
+    pipeline.produce(0, &["-2"]);
+
+    let why = pipeline.why_shows("cannot send a dead letter");
+    assert!(why.contains(&format!("topic {} does not exist", letters.topic)), "{why}");
+}
+
+#[test]
 fn oversized_letter_stops_its_partition_until_the_limit_is_raised() {
     let Some(pipeline) = bills_pipeline(2) else { return };
     let letters = Output::new(pipeline.kafka, 1, &[("max.message.bytes", "2000")]);
-    let large = "x".repeat(3000);
+    let large = incompressible(3000);
     pipeline.produce(0, &["1", &large, "2"]);
     let calls = Calls::default();
     let _running = start(noting(&pipeline, &letters.topic, &calls));
@@ -138,7 +224,7 @@ fn oversized_letter_stops_its_partition_until_the_limit_is_raised() {
 fn skip_of_an_oversized_letter_promises_no_copy() {
     let Some(pipeline) = bills_pipeline(1) else { return };
     let letters = Output::new(pipeline.kafka, 1, &[("max.message.bytes", "2000")]);
-    pipeline.produce(0, &[&"x".repeat(3000), "2"]);
+    pipeline.produce(0, &[&incompressible(3000), "2"]);
     let calls = Calls::default();
     let _running = start(noting(&pipeline, &letters.topic, &calls));
     pipeline.why_shows("max.message.bytes=2000");

@@ -143,15 +143,18 @@ pub fn admin(
 }
 
 /// Supplies a client with OAuth tokens and records why it cannot connect. A request itself only times out.
+///
+/// Clones share their state.
+#[derive(Clone)]
 pub struct Context {
     tokens: Tokens,
     config: ClientConfig,
     /// Of the credentials that the client was created with.
     fingerprint: u64,
     /// The OAuth token that the client has. librdkafka keeps it until it is about to expire, even if it is refused.
-    token: Mutex<Option<String>>,
-    fault: Mutex<Option<(Fault, Instant)>>,
-    repeats: Mutex<Repeats>,
+    token: Arc<Mutex<Option<String>>>,
+    fault: Arc<Mutex<Option<(Fault, Instant)>>>,
+    repeats: Arc<Mutex<Repeats>>,
 }
 
 impl Context {
@@ -159,15 +162,8 @@ impl Context {
     #[must_use]
     pub fn new(config: &ClientConfig, tokens: &Tokens) -> Self {
         let (config, fingerprint) = (config.clone(), credentials::fingerprint(config));
-        let (token, fault) = (Mutex::default(), Mutex::default());
-        Self {
-            tokens: tokens.clone(),
-            config,
-            fingerprint,
-            token,
-            fault,
-            repeats: Mutex::default(),
-        }
+        let (token, fault) = (Arc::default(), Arc::default());
+        Self { tokens: tokens.clone(), config, fingerprint, token, fault, repeats: Arc::default() }
     }
 
     /// Returns the most significant fault since [`Context::clear_fault`].

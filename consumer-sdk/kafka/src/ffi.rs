@@ -18,7 +18,7 @@ use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{Offset, TopicPartitionList};
 use tenure_sdk::sink::BoxError;
 
-pub(crate) use self::admin::{Described, describe_group, describe_topics};
+pub(crate) use self::admin::{Described, Operation, describe_group, describe_topics};
 
 type Code = rd::rd_kafka_resp_err_t;
 

@@ -16,7 +16,7 @@ use tenure_sdk::source::{ResetPolicy, SourceError, TopicInfo};
 
 use crate::connect::{RenewingClient, missing_acl};
 use crate::convert::{is_final, is_unknown, request_error};
-use crate::ffi::{Described, describe_topics};
+use crate::ffi::{Described, Operation, describe_topics};
 use crate::mock::is_mock;
 use crate::settings::KafkaSettings;
 use crate::shared::Shared;
@@ -40,21 +40,28 @@ pub(crate) struct Survey {
     pub(crate) found: Vec<TopicInfo>,
     /// Topics that may exist, but could not be described.
     pub(crate) failed: BTreeMap<TopicName, SourceError>,
-    /// Topics among `found` that the ACLs do not allow reading.
-    unreadable: BTreeSet<TopicName>,
+    /// What the ACLs do not allow on each topic.
+    denied: BTreeMap<TopicName, Vec<Operation>>,
 }
 
 impl Survey {
-    /// Returns a topic that can be read, or `None` if it does not exist.
-    pub(crate) fn readable(
+    fn denies(&self, topic: &TopicName, operation: Operation) -> bool {
+        self.denied.get(topic).is_some_and(|denied| denied.contains(&operation))
+    }
+
+    /// Returns a topic on which `operation` is allowed, or `None` if it does not exist.
+    pub(crate) fn permitted(
         &mut self,
         topic: &TopicName,
+        operation: Operation,
     ) -> Result<Option<&TopicInfo>, SourceError> {
+        if self.denies(topic, operation) {
+            return Err(SourceError::Fatal(
+                missing_acl(operation.name(), "topic", topic.as_str()).into(),
+            ));
+        }
         if let Some(error) = self.failed.remove(topic) {
             return Err(error);
-        }
-        if self.unreadable.contains(topic) {
-            return Err(SourceError::Fatal(missing_acl("READ", "topic", topic.as_str()).into()));
         }
         Ok(self.found.iter().find(|info| info.topic == *topic))
     }
@@ -120,11 +127,14 @@ impl Lookup {
         let described = self.describe(&texts).map_err(|error| self.explain(error))?;
         self.client.get().context().clear_fault();
 
-        for Described { name, outcome, is_read_denied } in described {
+        for Described { name, outcome, mut denied } in described {
             let Some(&topic) = names.iter().find(|known| known.as_str() == name) else { continue };
-            if is_read_denied {
-                survey.unreadable.insert(topic.clone());
+            // Either operation would allow describing the topic.
+            if outcome == Err(RDKafkaErrorCode::TopicAuthorizationFailed) {
+                denied = vec![Operation::Read, Operation::Write];
             }
+            survey.denied.insert(topic.clone(), denied);
+
             match outcome {
                 Ok((_, racks)) if racks.is_empty() => {
                     let text = format!("topic {topic} has no partitions yet");
@@ -180,7 +190,7 @@ impl Lookup {
         partition: Partition,
     ) -> Result<(), SourceError> {
         let mut survey = self.survey(std::slice::from_ref(topic))?;
-        self.agrees(topic, survey.readable(topic)?, partition)
+        self.agrees(topic, survey.permitted(topic, Operation::Read)?, partition)
     }
 
     /// Whether a fresh answer has the partition in the life that is meant. Asks nobody.
@@ -315,7 +325,8 @@ impl Lookup {
     fn remember(&self, asked: &BTreeSet<&TopicName>, survey: &Survey) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.retain(|topic, (at, _)| !asked.contains(topic) && at.elapsed() < FRESH);
-        let readable = survey.found.iter().filter(|info| !survey.unreadable.contains(&info.topic));
+        let readable =
+            survey.found.iter().filter(|info| !survey.denies(&info.topic, Operation::Read));
         known.extend(readable.map(|info| (info.topic.clone(), (Instant::now(), info.clone()))));
     }
 
@@ -367,7 +378,7 @@ impl Lookup {
                 self.client.get().fetch_metadata(Some(name), LOOKUP_TIMEOUT).map_err(transient)?;
             described.extend(answer.topics().iter().map(|topic| Described {
                 name: topic.name().to_owned(),
-                is_read_denied: false,
+                denied: Vec::new(),
                 outcome: match topic.error() {
                     Some(code) => Err(code.into()),
                     // This answer has no racks.

@@ -17,7 +17,7 @@ use crate::client::Client;
 use crate::command::Command;
 use crate::ends::Ends;
 use crate::epochs::{Histories, History};
-use crate::ffi::Waker;
+use crate::ffi::{Operation, Waker};
 use crate::identity::Identities;
 use crate::lookup::{LOOKUP_TIMEOUT, Lookup};
 use crate::oauth::{TokenProvider, Tokens};
@@ -89,8 +89,8 @@ impl KafkaSource {
     /// turns, so this suits handlers that share one bottleneck, such as a database.
     ///
     /// Each partition may exceed the budget by 16 KiB and one record. Records that wait for a stalled stream are dropped
-    /// and fetched again if other partitions need the memory. If the topics that are looked up before the first open
-    /// have more than 64 partitions, the source also raises `fetch.wait.max.ms`, unless that is set.
+    /// and fetched again if other partitions need the memory. The source adapts `fetch.max.bytes` and
+    /// `fetch.wait.max.ms` to its load, unless they are set.
     ///
     /// # Errors
     ///
@@ -157,6 +157,25 @@ impl KafkaSource {
         })
     }
 
+    /// Returns whether a topic exists. Not part of the public API.
+    ///
+    /// # Errors
+    ///
+    /// If the ACLs do not allow writing to it, or the lookup fails.
+    #[doc(hidden)]
+    pub async fn check_output(&self, topic: &TopicName) -> Result<bool, SourceError> {
+        self.check(topic, Operation::Write).await
+    }
+
+    async fn check(&self, topic: &TopicName, operation: Operation) -> Result<bool, SourceError> {
+        let topic = topic.clone();
+        self.look_up(move |lookup| {
+            let mut survey = lookup.survey(std::slice::from_ref(&topic))?;
+            Ok(survey.permitted(&topic, operation)?.is_some())
+        })
+        .await
+    }
+
     /// Hands a command to the owner thread; false when that has ended.
     pub(crate) fn send(&self, command: Command) -> bool {
         let sent = self.commands.send(command).is_ok();
@@ -203,11 +222,7 @@ impl RecordSource for KafkaSource {
     }
 
     async fn check_access(&self, topic: &TopicName) -> Result<(), SourceError> {
-        let topic = topic.clone();
-        self.look_up(move |lookup| {
-            lookup.survey(std::slice::from_ref(&topic))?.readable(&topic).map(drop)
-        })
-        .await
+        self.check(topic, Operation::Read).await.map(drop)
     }
 
     async fn topic_names(&self) -> Result<Vec<TopicName>, SourceError> {

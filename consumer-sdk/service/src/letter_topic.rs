@@ -20,6 +20,9 @@ use crate::settings::Settings;
 
 const REASON_BYTES_MAX: usize = 1024;
 
+/// The limits of the reason in further attempts at a letter that is too large.
+const SHORTER_REASON_BYTES: [usize; 2] = [100, 0];
+
 /// The topic of `TENURE_DEAD_LETTER_TOPIC`, with the one producer of its service.
 pub(crate) struct LetterTopic {
     group: GroupId,
@@ -67,24 +70,35 @@ impl LetterTopic {
     }
 
     async fn send_one(&self, record: &Record, reason: &str) -> Result<(), SinkError> {
-        let mut letter = FutureRecord::<[u8], [u8]>::to(self.name().as_str());
-        letter.key = record.key.as_deref();
-        letter.payload = record.value.as_deref();
-        letter.headers = Some(headers(record, &self.group, reason));
+        let redacted = redact_urls(reason);
+        let mut reason = shorten(&redacted, REASON_BYTES_MAX);
+        let mut sent = self.deliver(record, reason).await;
+        for bytes_max in SHORTER_REASON_BYTES {
+            if reason.len() > bytes_max && sent.as_ref().is_err_and(is_too_large) {
+                reason = shorten(reason, bytes_max);
+                sent = self.deliver(record, reason).await;
+            }
+        }
 
-        match self.sender.send(letter).await {
+        let rejected =
+            |problem: String| SinkError::Rejected(HandlerError::failed_at(record, problem).into());
+        match sent {
             Ok(()) => Ok(()),
+            Err(error) if is_too_large(&error) => Err(rejected(self.describe_limit().await)),
             Err(SinkError::Rejected(cause)) => {
-                let code = cause.downcast_ref::<Refusal>().map(|refusal| refusal.code);
-                let problem = match code {
-                    Some(RDKafkaErrorCode::MessageSizeTooLarge) => self.describe_limit().await,
-                    Some(_) | None => format!("Kafka refuses its dead letter: {cause}"),
-                };
-                Err(SinkError::Rejected(HandlerError::failed_at(record, problem).into()))
+                Err(rejected(format!("Kafka refuses its dead letter: {cause}")))
             }
             // A skip would continue without its copy after a missing topic or ACL, unless that is an outage too.
             Err(error) => Err(SinkError::transient(format!("cannot send a dead letter: {error}"))),
         }
+    }
+
+    async fn deliver(&self, record: &Record, reason: &str) -> Result<(), SinkError> {
+        let mut letter = FutureRecord::<[u8], [u8]>::to(self.name().as_str());
+        letter.key = record.key.as_deref();
+        letter.payload = record.value.as_deref();
+        letter.headers = Some(headers(record, &self.group, reason));
+        self.sender.send(letter).await
     }
 
     async fn describe_limit(&self) -> String {
@@ -97,11 +111,19 @@ impl LetterTopic {
     }
 }
 
+fn is_too_large(error: &SinkError) -> bool {
+    let SinkError::Rejected(cause) = error else { return false };
+    cause
+        .downcast_ref::<Refusal>()
+        .is_some_and(|it| it.code == RDKafkaErrorCode::MessageSizeTooLarge)
+}
+
+fn shorten(text: &str, bytes_max: usize) -> &str {
+    &text[..text.floor_char_boundary(bytes_max)]
+}
+
 /// The record's own headers, and then Tenure's. A letter that is rejected again keeps its origin, and does not grow.
 fn headers(record: &Record, group: &GroupId, reason: &str) -> OwnedHeaders {
-    let mut reason = redact_urls(reason);
-    reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
-
     let mut added = vec![
         ("tenure-id", Some(record.idempotency_key())),
         ("tenure-group", Some(group.to_string())),
@@ -109,7 +131,7 @@ fn headers(record: &Record, group: &GroupId, reason: &str) -> OwnedHeaders {
         ("tenure-partition", Some(record.partition.index.to_string())),
         ("tenure-offset", Some(record.offset.to_string())),
         ("tenure-timestamp", record.timestamp_ms.map(|ms| ms.to_string())),
-        ("tenure-reason", Some(reason)),
+        ("tenure-reason", Some(reason.to_owned())),
     ];
     if record.headers.iter().any(|(key, _)| key == "tenure-id") {
         added.retain(|(name, _)| matches!(*name, "tenure-group" | "tenure-reason"));

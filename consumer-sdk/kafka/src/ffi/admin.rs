@@ -17,8 +17,24 @@ pub(crate) struct Described {
     pub(crate) name: String,
     /// Id (0 when the broker has none), and for each partition the racks of its replicas, as far as brokers have any.
     pub(crate) outcome: Result<(u128, Vec<BTreeSet<String>>), RDKafkaErrorCode>,
-    /// Whether the ACLs allow describing the topic but not reading it.
-    pub(crate) is_read_denied: bool,
+    /// What the ACLs do not allow on the topic.
+    pub(crate) denied: Vec<Operation>,
+}
+
+/// An operation on a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Read,
+    Write,
+}
+
+impl Operation {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Read => "READ",
+            Self::Write => "WRITE",
+        }
+    }
 }
 
 /// Asks the cluster for ids and partition counts. Blocks up to about `timeout`. Names must differ.
@@ -166,9 +182,9 @@ unsafe fn read_members(event: *mut rd::rd_kafka_event_t) -> Response<Option<Vec<
 /// # Safety
 ///
 /// `topic` is alive.
-unsafe fn is_read_denied(topic: *const rd::rd_kafka_TopicDescription_t) -> bool {
+unsafe fn read_denied(topic: *const rd::rd_kafka_TopicDescription_t) -> Vec<Operation> {
     use rd::rd_kafka_AclOperation_t::{
-        RD_KAFKA_ACL_OPERATION_DESCRIBE, RD_KAFKA_ACL_OPERATION_READ,
+        RD_KAFKA_ACL_OPERATION_DESCRIBE, RD_KAFKA_ACL_OPERATION_READ, RD_KAFKA_ACL_OPERATION_WRITE,
     };
 
     let mut count = 0;
@@ -176,13 +192,23 @@ unsafe fn is_read_denied(topic: *const rd::rd_kafka_TopicDescription_t) -> bool 
     let allowed = unsafe {
         let operations = rd::rd_kafka_TopicDescription_authorized_operations(topic, &raw mut count);
         if operations.is_null() || count == 0 {
-            return false;
+            return Vec::new();
         }
         std::slice::from_raw_parts(operations, count)
     };
     // A broker that describes the topic without listing DESCRIBE does not report ACLs.
-    allowed.contains(&RD_KAFKA_ACL_OPERATION_DESCRIBE)
-        && !allowed.contains(&RD_KAFKA_ACL_OPERATION_READ)
+    if !allowed.contains(&RD_KAFKA_ACL_OPERATION_DESCRIBE) {
+        return Vec::new();
+    }
+
+    let all = [
+        (Operation::Read, RD_KAFKA_ACL_OPERATION_READ),
+        (Operation::Write, RD_KAFKA_ACL_OPERATION_WRITE),
+    ];
+    all.into_iter()
+        .filter(|(_, code)| !allowed.contains(code))
+        .map(|(operation, _)| operation)
+        .collect()
 }
 
 /// # Safety
@@ -213,7 +239,7 @@ unsafe fn read_described(event: *mut rd::rd_kafka_event_t) -> Response<Vec<Descr
             Described {
                 name: text(rd::rd_kafka_TopicDescription_name(topic)),
                 outcome,
-                is_read_denied: is_read_denied(topic),
+                denied: read_denied(topic),
             }
         };
         Ok((0..count).map(read).collect())

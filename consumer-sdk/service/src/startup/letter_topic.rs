@@ -1,11 +1,11 @@
 //! Checks the dead-letter topic.
 
 use anyhow::{Context, Result, ensure};
+use tenure_kafka::KafkaSource;
 use tenure_sdk::model::TopicName;
-use tenure_sdk::source::RecordSource;
 
-use super::outbox::require_topic;
-use super::retry::retry;
+use super::retry::{Kind, Problem, retry};
+use super::{describe_missing, source_problem};
 use crate::abilities::Abilities;
 use crate::letter_topic::LetterTopic;
 use crate::settings::Settings;
@@ -37,13 +37,11 @@ pub(crate) fn validate(
     Ok(())
 }
 
-/// Checks that the topic exists and keeps every record. `None` if the service has no such topic.
-pub(crate) async fn open(
-    source: &dyn RecordSource,
-    settings: &Settings,
-) -> Result<Option<LetterTopic>> {
+/// Checks that the topic exists, may be written and keeps every record. `None` if the service has no such topic.
+pub(crate) async fn open(settings: &Settings) -> Result<Option<LetterTopic>> {
     let Some(topic) = &settings.dead_letter_topic else { return Ok(None) };
-    retry("Kafka", settings, || require_topic(source, topic))
+    let kafka = KafkaSource::new(settings.kafka.clone())?;
+    retry("Kafka", settings, || require_writable(&kafka, topic))
         .await
         .context("TENURE_DEAD_LETTER_TOPIC")?;
 
@@ -60,4 +58,12 @@ pub(crate) async fn open(
         ),
     }
     Ok(Some(letters))
+}
+
+async fn require_writable(kafka: &KafkaSource, topic: &TopicName) -> Result<(), Problem> {
+    match kafka.check_output(topic).await {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(Problem::new(Kind::MissingOutput, describe_missing(topic))),
+        Err(error) => Err(source_problem(&error)),
+    }
 }

@@ -47,10 +47,7 @@ pub(crate) async fn open_outputs(
     try_join_all(topics.iter().map(open)).await
 }
 
-pub(super) async fn require_topic(
-    source: &dyn RecordSource,
-    topic: &TopicName,
-) -> Result<(), Problem> {
+async fn require_topic(source: &dyn RecordSource, topic: &TopicName) -> Result<(), Problem> {
     if topic_exists(source, topic).await? {
         return Ok(());
     }

@@ -23,7 +23,7 @@ use tenure_model::Epoch;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{FenceRow, SinkError};
 
-use crate::error::{classify, classify_record, explain};
+use crate::error::{classify, explain, explain_record};
 use crate::events::{Events, create_producer};
 use crate::settings::KafkaSinkSettings;
 use crate::stamp;
@@ -243,7 +243,12 @@ impl Session {
     fn cause(&self, error: KafkaError) -> SinkError {
         self.await_delivery_reports();
         let events = self.producer.context();
-        events.delivery_failure().unwrap_or_else(|| explain(error, &events.connection, &self.id))
+        match events.undelivered() {
+            Some((code, topic)) => {
+                explain_record(self.producer.client(), &events.connection, code, &topic)
+            }
+            None => explain(error, &events.connection, &self.id),
+        }
     }
 
     /// A transaction fails before the event thread has seen the record that caused it.
@@ -256,7 +261,9 @@ impl Session {
     /// Explains why the producer does not accept a record for `topic`.
     pub(crate) fn refusal(&self, code: RDKafkaErrorCode, topic: &str) -> SinkError {
         self.await_delivery_reports();
-        self.producer.context().delivery_failure().unwrap_or_else(|| classify_record(code, topic))
+        let events = self.producer.context();
+        let (code, topic) = events.undelivered().unwrap_or_else(|| (code, topic.to_owned()));
+        explain_record(self.producer.client(), &events.connection, code, &topic)
     }
 
     fn offsets(&self, row: &FenceRow) -> Result<TopicPartitionList, SinkError> {

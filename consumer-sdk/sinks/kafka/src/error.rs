@@ -1,10 +1,15 @@
 //! What an error of the Kafka client means.
 
 use std::fmt;
+use std::time::Duration;
 
+use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use tenure_kafka::connect::{Context, missing_acl};
 use tenure_sdk::sink::SinkError;
+
+/// How long a producer that has failed waits for the state of its topic.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `CORRUPT_MESSAGE` is not among them: it reports damage in transit.
 const REJECTED: [RDKafkaErrorCode; 5] = [
@@ -83,7 +88,43 @@ pub(crate) fn explain(error: KafkaError, connection: &Context, id: &str) -> Sink
         Some(_) | None => {}
     }
 
-    match (classify(error), connection.fault()) {
+    add_fault(classify(error), connection)
+}
+
+/// Finds why `producer` has not delivered a record to `topic`. Blocks.
+///
+/// The record's own `code` often reports only that it was purged or has timed out.
+pub(crate) fn explain_record<C: ClientContext>(
+    producer: &Client<C>,
+    connection: &Context,
+    code: RDKafkaErrorCode,
+    topic: &str,
+) -> SinkError {
+    let error = classify_record(code, topic);
+    if !matches!(error, SinkError::Transient { .. }) {
+        return error;
+    }
+
+    // An idempotent producer without a WRITE ACL gets no producer ID, and purges its queue.
+    if let Some((code, reason)) = producer.fatal_error() {
+        return if code == RDKafkaErrorCode::ClusterAuthorizationFailed {
+            SinkError::Misconfigured(format!("{} ({reason})", missing_acl("WRITE", "topic", topic)))
+        } else {
+            classify_code(code, format!("a record was not delivered to {topic}: {reason}"))
+        };
+    }
+
+    // The records of a deleted topic are destroyed with its partitions.
+    let Ok(metadata) = producer.fetch_metadata(Some(topic), METADATA_TIMEOUT) else {
+        return add_fault(error, connection);
+    };
+    let topic_code = metadata.topics().first().and_then(|found| found.error());
+    topic_code.map_or(error, |code| classify_record(code.into(), topic))
+}
+
+/// Adds to a transient error why the client cannot connect.
+fn add_fault(error: SinkError, connection: &Context) -> SinkError {
+    match (error, connection.fault()) {
         (SinkError::Transient { .. }, Some(fault)) if fault.is_permanent => {
             SinkError::Misconfigured(fault.message)
         }

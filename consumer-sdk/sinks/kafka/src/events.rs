@@ -10,9 +10,6 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::producer::{DeliveryResult, ProducerContext, ThreadedProducer};
 use rdkafka::{ClientConfig, Message};
 use tenure_kafka::connect::{self, Context, Tokens};
-use tenure_sdk::sink::SinkError;
-
-use crate::error::classify_record;
 
 /// Longest wait for the event thread to catch up with a commit.
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -76,9 +73,9 @@ impl Events {
         *self.lock() = Transaction::default();
     }
 
-    /// Why a record was not delivered. The transaction's own error omits that.
-    pub(crate) fn delivery_failure(&self) -> Option<SinkError> {
-        self.lock().undelivered.as_ref().map(|(code, topic)| classify_record(*code, topic))
+    /// Error and topic of the first record that was not delivered. The transaction's own error omits them.
+    pub(crate) fn undelivered(&self) -> Option<(RDKafkaErrorCode, String)> {
+        self.lock().undelivered.clone()
     }
 
     /// Whether every request of the transaction that was just committed is known to have had its response.

@@ -4,11 +4,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rdkafka::ClientConfig;
 use rdkafka::error::KafkaError;
-use rdkafka::producer::{FutureProducer, FutureRecord};
+use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 use tenure_kafka::connect::{self, Context, Tokens};
 use tenure_sdk::sink::SinkError;
 
-use crate::error::{classify, classify_record};
+use crate::error::{classify, explain_record};
 use crate::settings::KafkaSinkSettings;
 
 /// Sends records that are neither fenced nor atomic, and waits until all in-sync replicas have them.
@@ -20,7 +20,10 @@ pub struct Sender {
 }
 
 /// Closes its producer on a thread that may block.
-struct Client(Option<FutureProducer<Context>>);
+struct Client {
+    producer: Option<FutureProducer<Context>>,
+    connection: Context,
+}
 
 impl Sender {
     /// Creates the producer, without waiting for a broker.
@@ -44,14 +47,13 @@ impl Sender {
     ///
     /// [`SinkError::Rejected`] if the topic refuses the record itself. After any other error, Kafka may have it.
     pub async fn send(&self, record: FutureRecord<'_, [u8], [u8]>) -> Result<(), SinkError> {
-        let topic = record.topic;
+        let topic = record.topic.to_owned();
         let client = self.client()?;
         let Err(error) = client.deliver(record).await else { return Ok(()) };
 
-        let error = match error.rdkafka_error_code() {
-            Some(code) => classify_record(code, topic),
-            None => SinkError::transient(error),
-        };
+        let failed = Arc::clone(&client);
+        let explained = tokio::task::spawn_blocking(move || failed.explain(error, &topic)).await;
+        let error = explained.unwrap_or_else(SinkError::transient);
         if !matches!(error, SinkError::Rejected(_)) {
             self.lock().take_if(|current| Arc::ptr_eq(current, &client));
         }
@@ -64,9 +66,9 @@ impl Sender {
             return Ok(Arc::clone(client));
         }
 
-        let context = Context::new(&self.config, &self.tokens);
-        let producer = connect::create(&self.config, context).map_err(classify)?;
-        Ok(Arc::clone(current.insert(Arc::new(Client(Some(producer))))))
+        let connection = Context::new(&self.config, &self.tokens);
+        let producer = connect::create(&self.config, connection.clone()).map_err(classify)?;
+        Ok(Arc::clone(current.insert(Arc::new(Client { producer: Some(producer), connection }))))
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Arc<Client>>> {
@@ -75,9 +77,18 @@ impl Sender {
 }
 
 impl Client {
+    fn producer(&self) -> &FutureProducer<Context> {
+        self.producer.as_ref().expect("only `drop` takes the producer")
+    }
+
+    /// Blocks.
+    fn explain(&self, error: KafkaError, topic: &str) -> SinkError {
+        let Some(code) = error.rdkafka_error_code() else { return SinkError::transient(error) };
+        explain_record(self.producer().client(), &self.connection, code, topic)
+    }
+
     async fn deliver(&self, record: FutureRecord<'_, [u8], [u8]>) -> Result<(), KafkaError> {
-        let producer = self.0.as_ref().expect("only `drop` takes the producer");
-        let delivery = producer.send_result(record).map_err(|(error, _)| error)?;
+        let delivery = self.producer().send_result(record).map_err(|(error, _)| error)?;
 
         let acknowledged = delivery.await.map_err(|_| KafkaError::Canceled)?;
         acknowledged.map(drop).map_err(|(error, _)| error)
@@ -86,7 +97,7 @@ impl Client {
 
 impl Drop for Client {
     fn drop(&mut self) {
-        let producer = self.0.take();
+        let producer = self.producer.take();
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn_blocking(move || drop(producer));
         }

@@ -185,6 +185,12 @@ impl KafkaSinkSettings {
         config.set("enable.idempotence", "true").set("acks", "all");
         config.set("message.timeout.ms", self.call_timeout.as_millis().to_string());
 
+        // A record may have fitted its own topic only because its producer compressed it.
+        let codec = connect::canonical("compression.type");
+        if config.get(codec).is_none() {
+            config.set(codec, "zstd");
+        }
+
         // The broker applies the topic's current limit to a whole batch, so it must get each record alone.
         config.set("message.max.bytes", "1000000000").set("batch.num.messages", "1");
         // The first two could contradict the settings above, and the third would hide the acknowledgement.

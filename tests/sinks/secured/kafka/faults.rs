@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use rdkafka::producer::BaseRecord;
+use rdkafka::producer::{BaseRecord, FutureRecord};
 use tempfile::NamedTempFile;
 use tenure_harness::figures::tell;
 use tenure_harness::servers::{Access, SecuredKafka};
@@ -17,7 +17,7 @@ use tenure_sdk::consumer::{ConsumerBuilder, Probe};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::{BoxError, FencedSink};
 use tenure_sdk::{Consumer, Limits, Owned, Stopper};
-use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings};
+use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings, Sender};
 
 use super::{Node, password_lines, readable_topic, responsive_broker, sasl_settings, text_of};
 
@@ -251,4 +251,23 @@ fn faults_of_the_kafka_sink_are_named() {
         .assert_named(&format!("topic {output}: check the name, or add an ACL that allows WRITE"));
     kafka.allow(USER, Access::WriteTopic(&output));
     assert!(happens(|| kafka.admin().end_offset(&output, 0) > 0 && service.ready_status() == 200));
+}
+
+/// The user may write to no topic at all, so Kafka already refuses the producer an ID.
+#[test]
+fn producer_without_transactions_names_its_missing_acl() {
+    let Some((kafka, _turn)) = responsive_broker() else { return };
+    let topic = readable_topic(kafka, "reader");
+    let token = NamedTempFile::new().unwrap();
+    let expires_at = std::time::SystemTime::now() + Duration::from_secs(3600);
+    std::fs::write(&token, SecuredKafka::token("reader", expires_at)).unwrap();
+    let lines =
+        format!("sasl.mechanism=OAUTHBEARER\ntenure.oauth.token.file={}", token.path().display());
+    let sender = Sender::new(&KafkaSinkSettings::from(&sasl_settings(kafka, &lines))).unwrap();
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let record = FutureRecord::to(topic.as_str()).payload(&b"letter"[..]);
+    let error = runtime.block_on(sender.send(record)).unwrap_err().to_string();
+
+    assert!(error.contains("allows WRITE") && error.contains(topic.as_str()), "{error}");
 }

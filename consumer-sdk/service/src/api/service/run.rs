@@ -114,7 +114,7 @@ impl<X: Transaction> Plan<X> {
                 Box::pin(startup::check_inputs(&*source, &topics, &settings)),
                 Box::pin(startup::list_matches(&*source, pattern.as_ref(), &settings)),
                 Box::pin(startup::outbox::open_outputs(&*source, &outbox, &settings)),
-                Box::pin(startup::letter_topic::open(&*source, &settings)),
+                Box::pin(startup::letter_topic::open(&settings)),
             )
         };
         let (home, (missing, matched, outputs, letter_topic)) = if settings.local {

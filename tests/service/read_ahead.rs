@@ -1,13 +1,20 @@
-//! The memory of a service whose partitions lag.
+//! The memory and the downloads of a service whose partitions lag.
 
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
+use rdkafka::ClientConfig;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use tenure::NoTx;
+use tenure::prelude::*;
 use tenure_harness::figures::tell;
 use tenure_harness::pipeline::Pipeline;
 use tenure_harness::process::{Process, resident_mib};
+use tenure_harness::servers::kafka::KafkaProxy;
+use tokio::sync::Mutex;
 
-use crate::embedded::{TIMEOUT, bills_pipeline, eventually};
+use crate::embedded::{Embed, TIMEOUT, bills_pipeline, eventually, start};
 
 const BUDGET_MIB: f64 = 32.0;
 const PARTITIONS: u16 = 48;
@@ -76,4 +83,53 @@ fn slow_step_keeps_8_mb_per_partition_out_of_memory() {
 #[ignore = "full tier"]
 fn slow_step_keeps_80_mb_per_partition_out_of_memory() {
     check_growth(80_000_000, Duration::from_secs(60));
+}
+
+#[test]
+#[ignore = "full tier"]
+fn compressed_backlog_is_downloaded_about_once() {
+    const PARTITION_COUNT: u16 = 16;
+    const RECORDS_EACH: usize = 1000;
+
+    /// All partitions share one bottleneck.
+    async fn count(batch: Vec<Message>, _: &mut NoTx, handled: Arc<Mutex<usize>>) -> Result<()> {
+        let mut handled = handled.lock().await;
+        tokio::time::sleep(Duration::from_millis(2) * u32::try_from(batch.len())?).await;
+        *handled += batch.len();
+        Ok(())
+    }
+    let Some(pipeline) = bills_pipeline(PARTITION_COUNT) else { return };
+    let proxy = KafkaProxy::start(pipeline.kafka);
+
+    let line = |_| {
+        let sku = rand::random_range(0..10_000);
+        format!(
+            r#"{{"sku": "article-{sku}", "quantity": 1, "warehouse": "central", "currency": "EUR"}}"#
+        )
+    };
+    let orders = Vec::from_iter((0..RECORDS_EACH).map(|_| String::from_iter((0..250).map(line))));
+    let mut config = ClientConfig::new();
+    config.set("bootstrap.servers", proxy.bootstrap());
+    config.set("compression.type", "zstd").set("linger.ms", "100");
+    let producer: BaseProducer = config.create().unwrap();
+    for partition in 0..PARTITION_COUNT {
+        for order in &orders {
+            let record = BaseRecord::<(), _>::to(&pipeline.name).partition(partition.into());
+            producer.send(record.payload(order)).unwrap();
+        }
+        producer.flush(TIMEOUT).unwrap();
+    }
+    let uploaded = proxy.transferred_bytes();
+
+    let handled = Arc::new(Mutex::new(0));
+    let service = pipeline.service(&[("KAFKA_BOOTSTRAP", &proxy.bootstrap())]);
+    let service = service.with_state(Arc::clone(&handled));
+    let _running = start(service.on_batch(Topic::raw(&pipeline.name), count));
+    for part in 1..=usize::from(PARTITION_COUNT) {
+        eventually(|| *handled.blocking_lock(), |count| *count >= part * RECORDS_EACH);
+    }
+
+    let downloaded = proxy.transferred_bytes() - uploaded;
+    tell(format_args!("{uploaded} bytes were uploaded, and {downloaded} downloaded"));
+    assert!(downloaded < 2 * uploaded, "{downloaded} of {uploaded} bytes");
 }

@@ -11,7 +11,10 @@ use rdkafka::types::RDKafkaErrorCode;
 use tenure_model::{Partition, TopicName};
 
 use crate::connect::{Context, Tokens, create};
-use crate::ffi::{FanIn, Fetch, Messages, TopicHandle, Waker, cached_high, has_events, position};
+use crate::ffi::{
+    FanIn, Fetch, FetchLimit, Messages, TopicHandle, Waker, cached_high, has_events, position,
+    set_fetch_limit,
+};
 use crate::reader::PartitionReader;
 
 /// Messages taken at once: those of one partition fill a batch of the default limits, so that none is taken apart.
@@ -37,6 +40,8 @@ pub(crate) struct Client {
     stopped: Vec<(Instant, Fetch)>,
     discarded_at: Instant,
     known: BTreeMap<TopicName, TopicHandle>,
+    /// The limits that were changed since its creation.
+    pub(crate) limits: BTreeMap<FetchLimit, usize>,
     fan_in: FanIn,
     consumer: Arc<BaseConsumer<Context>>,
 }
@@ -55,6 +60,7 @@ impl Client {
             stopped: Vec::new(),
             discarded_at: Instant::now(),
             known: BTreeMap::new(),
+            limits: BTreeMap::new(),
             fan_in,
             consumer,
         })
@@ -138,6 +144,17 @@ impl Client {
     pub(crate) fn forward(&self, partition: Partition) {
         if let Some(queue) = self.assigned.get(&partition) {
             queue.forward(&self.fan_in);
+        }
+    }
+
+    /// The number of records that wait in the client for a paused partition.
+    pub(crate) fn queued_count(&self, partition: Partition) -> usize {
+        self.assigned.get(&partition).map_or(0, Fetch::queued_count)
+    }
+
+    pub(crate) fn set_limit(&mut self, limit: FetchLimit, value: usize) {
+        if self.limits.insert(limit, value) != Some(value) {
+            set_fetch_limit(self.consumer.client(), limit, value);
         }
     }
 

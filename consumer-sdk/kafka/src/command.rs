@@ -29,7 +29,7 @@ pub(crate) enum Command {
     /// Stop to read a partition.
     Close { partition: Partition, reply: oneshot::Sender<()> },
     /// A look-up found the topic with this id.
-    TopicSeen { topic: TopicName, topic_id: TopicId, partition_count: u32 },
+    TopicSeen { topic: TopicName, topic_id: TopicId },
     /// The topic does not exist any more.
     TopicGone { topic: TopicName },
     /// Drop the client and end.
@@ -47,8 +47,7 @@ pub(crate) enum Command {
 
 impl From<&TopicInfo> for Command {
     fn from(info: &TopicInfo) -> Self {
-        let TopicInfo { topic_id, partition_count, .. } = *info;
-        Self::TopicSeen { topic: info.topic.clone(), topic_id, partition_count }
+        Self::TopicSeen { topic: info.topic.clone(), topic_id: info.topic_id }
     }
 }
 
@@ -58,5 +57,5 @@ pub(crate) struct Counts {
     /// So far.
     pub(crate) clients: u64,
     pub(crate) open: usize,
-    pub(crate) fetch_wait_ms: Option<u32>,
+    pub(crate) fetch_wait_ms: Option<usize>,
 }

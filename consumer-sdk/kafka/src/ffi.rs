@@ -17,6 +17,7 @@ use rdkafka::producer::DefaultProducerContext;
 use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{Offset, TopicPartitionList};
 use tenure_sdk::sink::BoxError;
+use tenure_sdk::source::Record;
 
 pub(crate) use self::admin::{Described, Operation, describe_group, describe_topics};
 
@@ -85,17 +86,16 @@ impl FanIn {
         if first.is_null() {
             return messages;
         }
-        let taken = &mut messages.taken;
-        taken.push(Message(first));
+
         let room = limit.saturating_sub(1);
-        taken.reserve(room);
-        // SAFETY: a `Message` is one pointer, and there is room for as many as are named; the call fills the first
-        // `count` with messages that are ours to destroy, and nothing else.
+        let mut others = Vec::with_capacity(room);
+        // SAFETY: there is room for as many as are named; the call fills the first `count` with messages that are ours
+        // to destroy, and nothing else.
         unsafe {
-            let slots = taken.as_mut_ptr().add(taken.len()).cast::<*mut rd::rd_kafka_message_t>();
-            let count = rd::rd_kafka_consume_batch_queue(queue, 0, slots, room);
-            taken.set_len(taken.len() + usize::try_from(count).unwrap_or(0));
+            let count = rd::rd_kafka_consume_batch_queue(queue, 0, others.as_mut_ptr(), room);
+            others.set_len(usize::try_from(count).unwrap_or(0));
         }
+        messages.taken = std::iter::once(first).chain(others).map(Message::new).collect();
         messages
     }
 }
@@ -181,6 +181,12 @@ impl Fetch {
         unsafe { rd::rd_kafka_queue_forward(self.queue.0, ptr::null_mut()) };
     }
 
+    /// The number of messages that wait in the queue of a paused partition.
+    pub(crate) fn queued_count(&self) -> usize {
+        // SAFETY: the queue is alive.
+        unsafe { rd::rd_kafka_queue_length(self.queue.0) }
+    }
+
     /// Frees the outdated messages in the queue of a stopped partition. The partition must not have been started again.
     pub(crate) fn discard(&self) {
         loop {
@@ -189,7 +195,7 @@ impl Fetch {
             if message.is_null() {
                 return;
             }
-            drop(Message(message));
+            drop(Message::new(message));
         }
     }
 
@@ -285,39 +291,32 @@ impl Messages {
         runs.into_iter().rev()
     }
 
-    /// Drops the messages from the first one whose headers librdkafka cannot parse, and returns its offset.
+    /// Parses the headers, so that the messages' sizes include them.
+    pub(crate) fn measure_headers(&mut self) {
+        for message in &mut self.taken {
+            let mut bytes = 0;
+            let parsed = message.headers(|name, value| bytes += Record::header_bytes(name, value));
+            message.header_bytes = parsed.ok().map(|()| bytes);
+        }
+    }
+
+    /// Drops the messages from the first one whose headers could not be measured, and returns its offset.
     pub(crate) fn cut_at_unreadable_headers(&mut self) -> Option<i64> {
-        let at = (0..self.taken.len()).find(|at| {
-            self.may_have_too_many_headers(*at) && self.taken[*at].parse_headers().is_err()
-        })?;
+        let at = self.taken.iter().position(|message| message.header_bytes.is_none())?;
 
         let offset = self.taken[at].offset();
         self.taken.truncate(at);
         Some(offset)
     }
 
-    /// Spares the fetching thread from parsing the headers of ordinary records.
-    ///
-    /// Messages point into a fetch response, in which headers follow their record's value. If the next message begins
-    /// soon after this one, there is no room for too many headers between them.
-    fn may_have_too_many_headers(&self, at: usize) -> bool {
-        /// A header has at least two lengths, of one byte each.
-        const ROOM_BYTES: usize = 2 * HEADERS_MAX;
-
-        let address = |at: usize| {
-            let message = self.taken.get(at)?;
-            let bytes =
-                message.value().into_iter().chain(message.key()).find(|it| !it.is_empty())?;
-            Some(bytes.as_ptr().addr())
-        };
-        let distance = || address(at + 1)?.checked_sub(address(at)?);
-        distance().is_none_or(|bytes| bytes >= ROOM_BYTES)
-    }
-
-    /// Calls `each` with the position of a message and the name and value of a header, for every header in order.
+    /// Calls `each` with the position of a message and the name and value of a header, for every measured header in order.
     pub(crate) fn headers(&mut self, mut each: impl FnMut(usize, &str, Option<&[u8]>)) {
         for (position, message) in self.taken.iter_mut().enumerate() {
-            message.headers(|name, value| each(position, name, value));
+            // librdkafka allocates a buffer for each look at a record without headers.
+            if message.header_bytes.is_some_and(|bytes| bytes > 0) {
+                let parsed = message.headers(|name, value| each(position, name, value));
+                parsed.expect("a message keeps the headers that were measured");
+            }
         }
     }
 }
@@ -338,8 +337,11 @@ impl Drop for Messages {
 }
 
 /// A fetched record, or an error of one partition.
-#[repr(transparent)]
-pub(crate) struct Message(*mut rd::rd_kafka_message_t);
+pub(crate) struct Message {
+    pointer: *mut rd::rd_kafka_message_t,
+    /// 0 until [`Messages::measure_headers`]; `None` if librdkafka cannot parse the headers.
+    header_bytes: Option<usize>,
+}
 
 // SAFETY: a message is a piece of memory with counts that librdkafka changes atomically. Whoever has it alone may read it
 // and let go of it on any thread, while its client lives; `Messages` sees to the latter.
@@ -366,9 +368,13 @@ pub(crate) fn position<C: ClientContext>(
 }
 
 impl Message {
+    const fn new(pointer: *mut rd::rd_kafka_message_t) -> Self {
+        Self { pointer, header_bytes: Some(0) }
+    }
+
     fn raw(&self) -> &rd::rd_kafka_message_t {
         // SAFETY: never null (FanIn::take), and alive until drop.
-        unsafe { &*self.0 }
+        unsafe { &*self.pointer }
     }
 
     /// The error, when this is one.
@@ -385,7 +391,7 @@ impl Message {
     /// What an error message says in words.
     pub(crate) fn reason(&self) -> String {
         // SAFETY: the text lives as long as the message; null is tested.
-        unsafe { text(rd::rd_kafka_message_errstr(self.0)) }
+        unsafe { text(rd::rd_kafka_message_errstr(self.pointer)) }
     }
 
     /// Name of the topic; absent in an error of the whole client.
@@ -439,21 +445,26 @@ impl Message {
     /// Epoch of the leader that appended this record, if the broker has leader epochs.
     pub(crate) fn leader_epoch(&self) -> Option<i32> {
         // SAFETY: the message is alive.
-        let epoch = unsafe { rd::rd_kafka_message_leader_epoch(self.0) };
+        let epoch = unsafe { rd::rd_kafka_message_leader_epoch(self.pointer) };
         (epoch >= 0).then_some(epoch)
     }
 
     /// Bytes of key and value.
-    pub(crate) fn size_bytes(&self) -> usize {
+    pub(crate) fn payload_bytes(&self) -> usize {
         let raw = self.raw();
         raw.key_len + raw.len
+    }
+
+    /// [`Record::size_bytes`] of its record.
+    pub(crate) fn size_bytes(&self) -> usize {
+        size_of::<Record>() + self.payload_bytes() + self.header_bytes.unwrap_or(0)
     }
 
     /// Milliseconds since 1970.
     pub(crate) fn timestamp_ms(&self) -> Option<i64> {
         let mut kind = rd::rd_kafka_timestamp_type_t::RD_KAFKA_TIMESTAMP_NOT_AVAILABLE;
         // SAFETY: the message is alive, `kind` is written only.
-        let timestamp_ms = unsafe { rd::rd_kafka_message_timestamp(self.0, &raw mut kind) };
+        let timestamp_ms = unsafe { rd::rd_kafka_message_timestamp(self.pointer, &raw mut kind) };
         (kind != rd::rd_kafka_timestamp_type_t::RD_KAFKA_TIMESTAMP_NOT_AVAILABLE
             && timestamp_ms >= 0)
             .then_some(timestamp_ms)
@@ -463,7 +474,7 @@ impl Message {
     fn parse_headers(&mut self) -> Result<Option<*mut rd::rd_kafka_headers_t>, Code> {
         let mut headers = ptr::null_mut();
         // SAFETY: the message is alive and keeps its headers.
-        let code = unsafe { rd::rd_kafka_message_headers(self.0, &raw mut headers) };
+        let code = unsafe { rd::rd_kafka_message_headers(self.pointer, &raw mut headers) };
         if code != Code::RD_KAFKA_RESP_ERR_NO_ERROR && code != Code::RD_KAFKA_RESP_ERR__NOENT {
             return Err(code);
         }
@@ -471,8 +482,8 @@ impl Message {
     }
 
     /// Calls `each` with the name and value of every header, in order.
-    fn headers(&mut self, mut each: impl FnMut(&str, Option<&[u8]>)) {
-        let Ok(Some(headers)) = self.parse_headers() else { return };
+    fn headers(&mut self, mut each: impl FnMut(&str, Option<&[u8]>)) -> Result<(), Code> {
+        let Some(headers) = self.parse_headers()? else { return Ok(()) };
         for position in 0.. {
             let (mut name, mut value, mut size) = (ptr::null(), ptr::null(), 0_usize);
             // SAFETY: the headers are alive; the call writes all three on success and ends the loop otherwise.
@@ -486,19 +497,20 @@ impl Message {
                 )
             };
             if code != Code::RD_KAFKA_RESP_ERR_NO_ERROR {
-                return;
+                break;
             }
             // SAFETY: name and value live as long as the headers.
             let (name, value) = unsafe { (CStr::from_ptr(name), slice(value.cast_mut(), size)) };
             each(&name.to_string_lossy(), value);
         }
+        Ok(())
     }
 }
 
 impl Drop for Message {
     fn drop(&mut self) {
         // SAFETY: ours (FanIn::take) and destroyed once.
-        unsafe { rd::rd_kafka_message_destroy(self.0) };
+        unsafe { rd::rd_kafka_message_destroy(self.pointer) };
     }
 }
 
@@ -540,6 +552,50 @@ pub(crate) fn cached_high<C: ClientContext>(
         )
     };
     (code == Code::RD_KAFKA_RESP_ERR_NO_ERROR && high >= 0).then_some(high)
+}
+
+/// The properties that [`set_fetch_limit`] can change in a running client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FetchLimit {
+    WaitMs,
+    Bytes,
+}
+
+impl FetchLimit {
+    pub(crate) const fn property(self) -> &'static str {
+        match self {
+            Self::WaitMs => "fetch.wait.max.ms",
+            Self::Bytes => "fetch.max.bytes",
+        }
+    }
+}
+
+/// Changes a limit for the fetch requests that the client sends from now on.
+///
+/// librdkafka has no call for this, and documents a client's configuration as read-only. The alternative is a new client,
+/// which loses the connections and the responses in flight. Check `rdkafka_fetcher.c` before admitting another version.
+pub(crate) fn set_fetch_limit<C: ClientContext>(
+    client: &Client<C>,
+    limit: FetchLimit,
+    value: usize,
+) {
+    let texts = [limit.property().to_owned(), value.to_string()];
+    let [name, value] = texts.map(|text| CString::new(text).expect("the text has no zero"));
+    let mut message: [c_char; 256] = [0; 256];
+
+    // SAFETY: client and texts are alive. For these properties, the call stores one aligned `int` and allocates nothing.
+    // The brokers' threads only copy that `int` into each request and its timeout, so either value is valid for them.
+    let result = unsafe {
+        let config = rd::rd_kafka_conf(client.native_ptr()).cast_mut();
+        rd::rd_kafka_conf_set(
+            config,
+            name.as_ptr(),
+            value.as_ptr(),
+            message.as_mut_ptr(),
+            message.len(),
+        )
+    };
+    assert_eq!(result, rd::rd_kafka_conf_res_t::RD_KAFKA_CONF_OK, "{name:?} can be {value:?}");
 }
 
 /// Whether a consumer without a group has events to serve.

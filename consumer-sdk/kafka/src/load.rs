@@ -1,18 +1,17 @@
 //! The size of fetched records.
 
-use tenure_sdk::source::Record;
-
 /// What is in the stream or waits for room in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     pub(crate) records: usize,
+    /// The sum of [`tenure_sdk::source::Record::size_bytes`].
     pub(crate) bytes: usize,
 }
 
 impl Load {
-    /// Approximate memory of the records, once they are copied.
-    pub(crate) const fn memory_bytes(self) -> usize {
-        self.bytes + self.records * size_of::<Record>()
+    /// The mean size of a record.
+    pub(crate) fn record_bytes(self) -> usize {
+        self.bytes / self.records.max(1)
     }
 
     pub(crate) fn add(&mut self, other: Self) {

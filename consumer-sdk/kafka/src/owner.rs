@@ -24,12 +24,12 @@ use crate::connect::missing_acl;
 use crate::convert::{is_final, is_unknown, limit_advice};
 use crate::ffi::{Message, Messages, Waker};
 use crate::reader::{PartitionReader, Step};
-use crate::settings::{FETCH_WAIT, KafkaSettings, RESPONSE_MAX};
+use crate::settings::{KafkaSettings, RESPONSE_MAX};
 use crate::shared::Shared;
-use crate::shared_buffer::Unread;
+use crate::shared_buffer::{Unread, WINDOW_BYTES};
 
 mod budget;
-mod fetch_wait;
+mod fetch_limits;
 mod opening;
 
 /// Longest wait for records; events are served at least as often.
@@ -50,16 +50,17 @@ pub(crate) struct Owner {
     shared: Arc<Shared>,
     unread: Unread,
     budget: Option<Budget>,
-    /// Replaces the default of [`FETCH_WAIT`].
-    fetch_wait_ms: Option<u32>,
+    /// When a record last arrived, or a partition was assigned or resumed.
+    active_at: Instant,
+    has_tiered_storage: bool,
     /// Absent between a fatal error and the next attempt.
     client: Option<Client>,
     client_count: u64,
     readers: BTreeMap<Partition, PartitionReader>,
     /// Which open partition is meant by a topic's name and an index.
     routes: BTreeMap<String, BTreeMap<i32, Partition>>,
-    /// Partition counts of the topics that were looked up. They are checked while nothing of them is open too, so that an open need not ask.
-    seen: BTreeMap<TopicName, u32>,
+    /// The topics that were looked up. They are checked while nothing of them is open too, so that an open need not ask.
+    seen: BTreeSet<TopicName>,
     /// Partitions that need a visit although nothing was fetched for them.
     waiting: BTreeSet<Partition>,
     events_at: Instant,
@@ -83,18 +84,19 @@ impl Owner {
         let now = Instant::now();
         Self {
             budget: budget_bytes.map(Budget::new),
-            fetch_wait_ms: None,
+            active_at: now,
+            has_tiered_storage: false,
             settings,
             waker,
             commands,
             checker,
             shared,
-            unread: Unread::default(),
+            unread: Unread::new(budget_bytes.map_or(WINDOW_BYTES, budget::window_bytes)),
             client: Some(client),
             client_count: 1,
             readers: BTreeMap::new(),
             routes: BTreeMap::new(),
-            seen: BTreeMap::new(),
+            seen: BTreeSet::new(),
             waiting: BTreeSet::new(),
             events_at: now,
             watched_at: now,
@@ -132,6 +134,7 @@ impl Owner {
             }
             self.start_turns();
             self.check_topics();
+            self.adapt_fetches();
             let wait = if self.waiting.is_empty() { WAIT_IDLE } else { WAIT_BEHIND };
             let Some(client) = &mut self.client else {
                 match self.commands.recv_timeout(wait) {
@@ -179,10 +182,9 @@ impl Owner {
                     tracing::debug!(%partition, "the close finished after its caller");
                 }
             }
-            Command::TopicSeen { topic, topic_id, partition_count } => {
+            Command::TopicSeen { topic, topic_id } => {
                 self.fail_other_lives(&topic, topic_id);
-                self.seen.insert(topic.clone(), partition_count);
-                self.choose_fetch_wait();
+                self.seen.insert(topic.clone());
                 if let Some(client) = &mut self.client {
                     client.get_to_know(&topic);
                 }
@@ -202,9 +204,10 @@ impl Owner {
             #[cfg(test)]
             Command::Count { reply } => {
                 let (clients, open) = (self.client_count, self.readers.len());
-                reply
-                    .send(Counts { clients, open, fetch_wait_ms: self.fetch_wait_ms })
-                    .expect("the test waits");
+                let limits = self.client.as_ref().map(|client| &client.limits);
+                let fetch_wait_ms =
+                    limits.and_then(|it| it.get(&crate::ffi::FetchLimit::WaitMs)).copied();
+                reply.send(Counts { clients, open, fetch_wait_ms }).expect("the test waits");
             }
         }
     }
@@ -275,12 +278,17 @@ impl Owner {
         else {
             return;
         };
+        self.active_at = now;
+        if self.settings.headers {
+            run.measure_headers();
+        }
+
         let budget = self.budget.as_mut();
         let is_trimmed = budget.is_some_and(|it| it.trim(partition, reader.buffered(), &mut run));
 
         let accepted = reader.accept(run, self.settings.headers, &mut self.unread, now);
-        if self.budget.is_some() {
-            // A message would keep its whole response in memory.
+        if is_trimmed {
+            // A message would keep the dropped records of its response in memory.
             self.unread.settle_all();
         }
 
@@ -352,17 +360,9 @@ impl Owner {
             reader.limit_stream(budget.stream_bytes(open_count));
         }
         match reader.flush(Instant::now()) {
-            Step::None => {}
-            Step::Pause => {
-                if let Some(client) = &self.client {
-                    client.pause(partition);
-                }
-            }
-            Step::Resume => {
-                if let Some(client) = &self.client {
-                    client.forward(partition);
-                }
-            }
+            Step::None => self.limit_paused(partition),
+            Step::Pause => self.pause(partition),
+            Step::Resume => self.resume(partition),
             Step::Unassign => {
                 tracing::debug!(topic = %reader.topic, partition = %partition.index, "reader is behind, fetching stops");
                 self.unassign(partition);
@@ -374,6 +374,24 @@ impl Owner {
             self.waiting.insert(partition);
         } else {
             self.waiting.remove(&partition);
+        }
+    }
+
+    fn pause(&mut self, partition: Partition) {
+        self.shrink_fetches();
+        if let Some(client) = &self.client {
+            client.pause(partition);
+        }
+    }
+
+    fn resume(&mut self, partition: Partition) {
+        self.active_at = Instant::now();
+        // The pause was short, so the handler is fast.
+        if let Some(budget) = &mut self.budget {
+            budget.shrunk_at = None;
+        }
+        if let Some(client) = &self.client {
+            client.forward(partition);
         }
     }
 
@@ -392,7 +410,7 @@ impl Owner {
         }
         self.checked_at = Instant::now();
         let open = self.readers.values().map(|reader| &reader.topic);
-        let topics: BTreeSet<&TopicName> = open.chain(self.seen.keys()).collect();
+        let topics: BTreeSet<&TopicName> = open.chain(&self.seen).collect();
         if !topics.is_empty() {
             self.checker.ask(topics.into_iter().cloned().collect());
         }
@@ -402,6 +420,11 @@ impl Owner {
     fn watch(&mut self) {
         let now = Instant::now();
         self.watched_at = now;
+        if self.budget.is_some() {
+            // The window does not count the aborted records that a message keeps in memory with its response.
+            self.unread.settle_all();
+        }
+
         let Some(client) = &self.client else { return };
         let (mut gone, mut stalled, mut has_withheld) = (Vec::new(), Vec::new(), false);
         let (mut ends, mut deferred) = (BTreeMap::new(), BTreeSet::new());
@@ -478,12 +501,7 @@ impl Owner {
     }
 
     fn connect(&mut self) {
-        let mut config = self.settings.reader();
-        if let Some(wait_ms) = self.fetch_wait_ms {
-            config.set(FETCH_WAIT, wait_ms.to_string());
-        }
-
-        match Client::new(&config, &self.shared.tokens, &self.waker) {
+        match Client::new(&self.settings.reader(), &self.shared.tokens, &self.waker) {
             Ok(client) => {
                 self.client = Some(client);
                 self.client_count += 1;

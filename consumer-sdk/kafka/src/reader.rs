@@ -155,6 +155,10 @@ impl PartitionReader {
         self.is_at_end && self.is_fetching()
     }
 
+    pub(crate) fn is_paused(&self) -> bool {
+        matches!(self.flow, Flow::Paused { .. })
+    }
+
     pub(crate) fn is_deferred(&self) -> bool {
         self.flow == Flow::Deferred
     }
@@ -212,7 +216,7 @@ impl PartitionReader {
             }
             is_wanted
         });
-        let unreadable = if with_headers { messages.cut_at_unreadable_headers() } else { None };
+        let unreadable = messages.cut_at_unreadable_headers();
 
         self.record_epochs(&messages);
         while let Some((load, last)) = measure(&messages, self.chunk_limit) {

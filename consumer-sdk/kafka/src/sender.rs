@@ -100,8 +100,7 @@ impl BoundedSender {
         while let Some(size) = held.front().map(|chunk| chunk.load) {
             let load = self.load();
             let fits = load.records + size.records <= self.limit.records
-                && load.bytes.saturating_add(size.bytes) <= self.limit.bytes
-                && load.memory_bytes() + size.memory_bytes() <= self.share_bytes;
+                && load.bytes.saturating_add(size.bytes) <= self.limit.bytes.min(self.share_bytes);
             if !fits && load.records > 0 {
                 break;
             }

@@ -82,13 +82,11 @@ pub(crate) fn refusal(key: &str) -> Option<&'static str> {
 /// Limits a response, and also a decompressed zstd batch. Java's consumer has no such limit.
 pub(crate) const RESPONSE_MAX: &str = "receive.message.max.bytes";
 
-pub(crate) const FETCH_WAIT: &str = "fetch.wait.max.ms";
-
 /// Defaults of a source with a budget, which keep librdkafka's own queues small.
 pub(crate) const BUDGET_DEFAULTS: [(&str, &str); 3] = [
     ("queued.min.messages", "2000"),
-    // This also limits `fetch.max.bytes`.
-    ("queued.max.messages.kbytes", "2048"),
+    // A response that ends a turn reaches this limit, so no further one is requested and then dropped.
+    ("queued.max.messages.kbytes", "500"),
     // One response fills the queue, so the next fetch usually waits this long.
     ("fetch.queue.backoff.ms", "2"),
 ];
@@ -108,7 +106,7 @@ const DEFAULTS: [(&str, &str); 14] = [
     ("fetch.queue.backoff.ms", "10"),
     // A partition that was just opened waits for the request that is under way for the others: 64 ms in the middle at
     // 100, 6 to 20 ms at 20 (Kafka 4.3.1), for 0.6 % of a core more.
-    (FETCH_WAIT, "20"),
+    ("fetch.wait.max.ms", "20"),
     // The default of 10000 leaves partitions unread for seconds after a broker is back.
     ("reconnect.backoff.max.ms", "1000"),
     ("fetch.message.max.bytes", "1048576"),

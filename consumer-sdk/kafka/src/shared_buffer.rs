@@ -19,18 +19,13 @@ use self::records::{copy, lend};
 use crate::ffi::Messages;
 use crate::load::Load;
 
-/// How much may have been fetched since a message that nobody has read; then a copy takes its place.
+/// The default window, which bounds the responses that messages keep alive.
 ///
-/// Bounds what slow readers keep alive of answers whose other records are long gone.
-const UNREAD_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// A message that nobody has read is copied once a window has been fetched after it. The messages that readers have lie
+/// within one window of each other; beyond that, readers get copies until the oldest is gone.
+pub(crate) const WINDOW_BYTES: usize = 64 * 1024 * 1024;
 
-/// How much may lie, in what was fetched, between the oldest message that a reader has and the newest one; beyond that
-/// readers get copies, until the oldest is gone.
-///
-/// Bounds what is kept alive by records that are kept, or worked on for long.
-const LENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
-
-/// Counted for each message beside its key and value: librdkafka's own bookkeeping, about.
+/// Counted for each message beside its record: librdkafka's own bookkeeping, about.
 const MESSAGE_BYTES: usize = 256;
 
 /// What all records of a pack have in common.
@@ -71,7 +66,7 @@ impl Shared {
         match mem::replace(&mut *contents, Contents::Gone) {
             Contents::Fetched(messages) => match Borrows::take_out(&self.borrows, self.at) {
                 Some(borrow) => lend(&self.origin, messages, borrow),
-                None => copy(&self.origin, self.load, messages),
+                None => copy(&self.origin, messages),
             },
             Contents::Made(records) => records,
             Contents::Gone => Vec::new(),
@@ -82,7 +77,7 @@ impl Shared {
     fn settle(&self) {
         let mut contents = self.contents();
         *contents = match mem::replace(&mut *contents, Contents::Gone) {
-            Contents::Fetched(messages) => Contents::Made(copy(&self.origin, self.load, messages)),
+            Contents::Fetched(messages) => Contents::Made(copy(&self.origin, messages)),
             same @ (Contents::Made(_) | Contents::Gone) => same,
         };
     }
@@ -117,8 +112,10 @@ impl Packed for SharedBuffer {
 }
 
 /// Where in all that was fetched the messages lie that readers have.
-#[derive(Default)]
-pub(crate) struct Borrows(Mutex<BTreeSet<u64>>);
+pub(crate) struct Borrows {
+    places: Mutex<BTreeSet<u64>>,
+    window_bytes: u64,
+}
 
 /// Messages of one pack, in a reader's hands.
 pub(crate) struct Borrow {
@@ -128,14 +125,15 @@ pub(crate) struct Borrow {
 
 impl Borrows {
     fn places(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Nothing while something is out that is too far away.
     fn take_out(this: &Arc<Self>, at: u64) -> Option<Borrow> {
         let mut places = this.places();
-        let is_far =
-            |other: Option<&u64>| other.is_some_and(|other| at.abs_diff(*other) > LENT_BYTES_MAX);
+        let is_far = |other: Option<&u64>| {
+            other.is_some_and(|other| at.abs_diff(*other) > this.window_bytes)
+        };
         if is_far(places.first()) || is_far(places.last()) {
             return None;
         }
@@ -152,7 +150,6 @@ impl Drop for Borrow {
 }
 
 /// Packs that may hold messages, oldest first. Dropped, it leaves none.
-#[derive(Default)]
 pub(crate) struct Unread {
     buffers: VecDeque<Arc<Shared>>,
     fetched_bytes: u64,
@@ -160,6 +157,12 @@ pub(crate) struct Unread {
 }
 
 impl Unread {
+    pub(crate) fn new(window_bytes: usize) -> Self {
+        let window_bytes = u64::try_from(window_bytes).unwrap_or(u64::MAX);
+        let borrows = Arc::new(Borrows { places: Mutex::default(), window_bytes });
+        Self { buffers: VecDeque::new(), fetched_bytes: 0, borrows }
+    }
+
     /// Packs messages that are not empty, with rising offsets; `load` is what they amount to.
     pub(crate) fn buffer(
         &mut self,
@@ -179,7 +182,7 @@ impl Unread {
     /// Forgets what was read, and copies what has waited for too long.
     pub(crate) fn prune(&mut self) {
         while let Some(buffer) = self.buffers.front() {
-            if self.fetched_bytes - buffer.at > UNREAD_BYTES_MAX {
+            if self.fetched_bytes - buffer.at > self.borrows.window_bytes {
                 buffer.settle();
             } else if !buffer.is_gone() {
                 return;
@@ -208,7 +211,8 @@ impl SharedBuffer {
         let Record { topic, partition, .. } = records.first().expect("a pack is not empty").clone();
         let origin = Origin { topic, partition, with_headers: true };
         let contents = Mutex::new(Contents::Made(records));
-        Self(Arc::new(Shared { origin, load, at: 0, borrows: Arc::default(), contents }))
+        let borrows = Arc::clone(&Unread::new(WINDOW_BYTES).borrows);
+        Self(Arc::new(Shared { origin, load, at: 0, borrows, contents }))
     }
 }
 
@@ -259,7 +263,7 @@ mod tests {
         let (reader, _stream) =
             PartitionReader::new(topic.clone(), partition, NextOffset::ZERO, ahead, now);
         client.assign(&reader).unwrap();
-        let mut unread = Unread::default();
+        let mut unread = Unread::new(WINDOW_BYTES);
         let mut buffers = Vec::new();
         let mut fetched = client.take(Duration::ZERO);
         while buffers.len() * each < count {
@@ -308,7 +312,7 @@ mod tests {
         let (mut buffers, mut unread, _client, _kafka) = buffers(20, 10);
         unread.prune();
         assert!(buffers.iter().all(is_fetched), "nothing was fetched since");
-        unread.fetched_bytes = unread.buffers[0].at + UNREAD_BYTES_MAX + 1;
+        unread.fetched_bytes = unread.buffers[0].at + WINDOW_BYTES as u64 + 1;
         unread.prune();
         assert!(!is_fetched(&buffers[0]) && is_fetched(&buffers[1]));
         read(buffers.remove(0), 0, 10);
@@ -366,7 +370,8 @@ mod tests {
 
     #[test]
     fn kept_record_makes_later_ones_copies_until_it_is_gone_and_its_clone_holds_nothing() {
-        let (mut buffers, unread, client, _kafka) = packs_apart(50, 10, LENT_BYTES_MAX / 2 + 1);
+        let (mut buffers, unread, client, _kafka) =
+            packs_apart(50, 10, WINDOW_BYTES as u64 / 2 + 1);
         let mut kept = read(buffers.remove(0), 0, 10);
         kept.truncate(1);
         assert!(read(buffers.remove(0), 10, 10).iter().all(is_shared), "not far away yet");

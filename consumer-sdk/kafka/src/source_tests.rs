@@ -425,20 +425,40 @@ async fn stuck_readers_give_up_their_read_ahead_and_later_get_every_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fetch_wait_is_chosen_before_the_first_open_and_then_kept() {
+async fn headers_spend_the_budget() {
+    let (kafka, topic) = (MockKafka::start(1).unwrap(), TopicName::new("traced").unwrap());
+    kafka.create_topic(topic.as_str(), 1).unwrap();
+    let mut record = NewRecord::new(PartitionIndex::new(0).unwrap(), "k", "v");
+    record.headers.push(("trace".to_owned(), Some(vec![b'x'; 6000])));
+    Producer::new(&kafka.bootstrap()).unwrap().produce(&topic, vec![record; 300]).unwrap();
+
+    let source = KafkaSource::with_budget(KafkaSettings::new(kafka.bootstrap()), 500_000).unwrap();
+    let (partition, mut stream) = open_all(&source, &topic).await.remove(0);
+    until_some("a spent budget", async || source.is_deferred(partition).then_some(())).await;
+
+    expect_offsets(&mut stream, 0..300).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fetch_wait_is_long_only_while_the_source_is_idle() {
     let (kafka, topic) = (MockKafka::start(1).unwrap(), TopicName::new("idle").unwrap());
-    kafka.create_topic(topic.as_str(), 65).unwrap();
-    append(&kafka, &topic, 65, 2);
+    kafka.create_topic(topic.as_str(), 2).unwrap();
     let source = KafkaSource::with_budget(KafkaSettings::new(kafka.bootstrap()), 1 << 20).unwrap();
+    let wait_ms = async || counts(&source).await.fetch_wait_ms;
+    let mut streams = open_all(&source, &topic).await;
+    eventually_async(wait_ms, |ms| *ms == Some(100)).await;
 
-    until_found(&source, &topic).await;
-    let chosen = counts(&source).await;
-    assert_eq!(chosen.fetch_wait_ms, Some(100));
+    let (partition, _) = streams.remove(1);
+    source.close(partition).await;
+    let open = source.open(&topic, partition, NextOffset::ZERO, ReadAhead::default());
+    let _stream = open.await.unwrap();
+    assert_eq!(wait_ms().await, Some(20));
+    eventually_async(wait_ms, |ms| *ms == Some(100)).await;
 
-    for (_, stream) in &mut open_all(&source, &topic).await {
-        expect_offsets(stream, 0..2).await;
-    }
-    assert_eq!(counts(&source).await.clients, chosen.clients);
+    append(&kafka, &topic, 1, 2);
+    expect_offsets(&mut streams[0].1, 0..2).await;
+    eventually_async(wait_ms, |ms| *ms == Some(20)).await;
+    assert_eq!(counts(&source).await.clients, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,10 @@
 //! Limits the read-ahead of all partitions together.
 //!
-//! A fetch returns up to 1 MiB per partition, and a lower limit would starve partitions with large batches. So when the
-//! budget is spent, partitions with a backlog are deferred: they take turns at one fetch each. The others stay assigned.
+//! A fetch returns at least one batch of a producer, however large. So when the budget is spent, partitions with a
+//! backlog are deferred: they take turns. The others stay assigned.
+//!
+//! Records that do not fit are dropped and downloaded again, and a compressed response can expand to more than the whole
+//! budget. So while handlers are behind, a fetch asks for only as many bytes as they take in 10 ms.
 //!
 //! A quarter of the budget is divided among the streams, which also keeps the handlers' batches small. Everything else
 //! waits in the readers, which drop it if their stream is not read and another partition needs the memory.
@@ -24,8 +27,11 @@ pub(super) const CHUNK_MAX: ChunkLimit = ChunkLimit { records: 64, bytes: 64 * 1
 const ALLOWANCE_BYTES: usize = 16 * 1024;
 /// A partition that has buffered this much gives way to those that wait.
 const TURN_BYTES: usize = 512 * 1024;
-/// Approximate memory of the records of one full fetch.
+/// The size of a full fetch, and the memory that is reserved for a turn.
 const FETCH_BYTES: usize = 2 * 1024 * 1024;
+const FETCH_BYTES_MIN: usize = 16 * 1024;
+/// How long fetches stay small. A turn that takes longer is limited by the network, not by its handler.
+const SHRUNK_MAX: Duration = Duration::from_millis(500);
 
 /// At most one budget is fetched between two recounts, so this also limits the rate.
 const RECOUNT_INTERVAL: Duration = Duration::from_millis(10);
@@ -43,6 +49,10 @@ pub(super) struct Budget {
     limit_bytes: usize,
     /// An upper bound: it falls only at a recount.
     used_bytes: usize,
+    /// What the handlers take in a second, as a moving average.
+    taken_bytes: usize,
+    /// When a partition was last paused, deferred or admitted.
+    pub(super) shrunk_at: Option<Instant>,
     counted_at: Instant,
     admitted_at: Instant,
     /// Deferred partitions in the order of their turns, with the expected memory of their next fetch.
@@ -57,6 +67,8 @@ impl Budget {
         Self {
             limit_bytes,
             used_bytes: 0,
+            taken_bytes: 0,
+            shrunk_at: None,
             counted_at: Instant::now(),
             admitted_at: Instant::now(),
             queue: VecDeque::new(),
@@ -68,6 +80,24 @@ impl Budget {
     /// What one of `open_count` streams may contain. A single chunk may exceed it.
     pub(super) fn stream_bytes(&self, open_count: usize) -> usize {
         self.limit_bytes / 4 / open_count.max(1)
+    }
+
+    /// The limit of the next fetch response, before its decompression.
+    pub(super) fn fetch_bytes(&self) -> usize {
+        if self.shrunk_at.is_some_and(|at| at.elapsed() < SHRUNK_MAX) {
+            (self.taken_bytes / 100).clamp(FETCH_BYTES_MIN, FETCH_BYTES)
+        } else {
+            FETCH_BYTES
+        }
+    }
+
+    fn recount(&mut self, used_bytes: usize, now: Instant) {
+        let elapsed_ms = usize::try_from((now - self.counted_at).as_millis()).unwrap_or(usize::MAX);
+        let earlier_bytes = self.taken_bytes / 1000 * 1000_usize.saturating_sub(elapsed_ms);
+
+        self.taken_bytes = earlier_bytes + self.used_bytes.saturating_sub(used_bytes);
+        self.used_bytes = used_bytes;
+        self.counted_at = now;
     }
 
     /// Counts the leading messages that fit and drops the rest. Returns whether any was dropped.
@@ -82,16 +112,16 @@ impl Budget {
         let limit_bytes = if is_overdrawn { 0 } else { self.limit_bytes };
 
         for (count, message) in run.iter().enumerate() {
-            if self.used_bytes >= limit_bytes && buffered.memory_bytes() >= ALLOWANCE_BYTES {
+            if self.used_bytes >= limit_bytes && buffered.bytes >= ALLOWANCE_BYTES {
                 drop(run.split_off(count));
                 return true;
             }
             let load = Load { records: 1, bytes: message.size_bytes() };
             buffered.add(load);
-            self.used_bytes += load.memory_bytes();
+            self.used_bytes += load.bytes;
         }
 
-        if !self.queue.is_empty() && buffered.memory_bytes() >= TURN_BYTES {
+        if !self.queue.is_empty() && buffered.bytes >= TURN_BYTES {
             self.served.insert(partition);
         }
         false
@@ -103,12 +133,37 @@ impl Budget {
     }
 }
 
+/// The window of a source with a budget. The records of handlers that keep up are read within it, and are not copied.
+pub(super) const fn window_bytes(limit_bytes: usize) -> usize {
+    limit_bytes / 4
+}
+
 /// Whether a deferred partition has used up enough of its last turn.
 fn needs_turn(reader: &mut PartitionReader, stream_bytes: usize) -> bool {
-    !reader.is_waiting() && reader.buffered().memory_bytes() <= stream_bytes / 2
+    !reader.is_waiting() && reader.buffered().bytes <= stream_bytes / 2
 }
 
 impl Owner {
+    pub(super) fn shrink_fetches(&mut self) {
+        if let Some(budget) = &mut self.budget {
+            budget.shrunk_at = Some(Instant::now());
+            self.adapt_fetches();
+        }
+    }
+
+    /// Defers a paused partition if much waits for it in the client, whose own limits do not count headers.
+    pub(super) fn limit_paused(&mut self, partition: Partition) {
+        let (Some(budget), Some(client)) = (&self.budget, &self.client) else { return };
+        let Some(reader) = self.readers.get_mut(&partition).filter(|it| it.is_paused()) else {
+            return;
+        };
+
+        let queued_bytes = client.queued_count(partition) * reader.buffered().record_bytes();
+        if queued_bytes > budget.limit_bytes / 4 {
+            self.defer(partition);
+        }
+    }
+
     /// Stops fetching a partition until its next turn.
     pub(super) fn defer(&mut self, partition: Partition) {
         let (Some(budget), Some(reader)) = (&mut self.budget, self.readers.get_mut(&partition))
@@ -118,13 +173,13 @@ impl Owner {
 
         let high = self.client.as_ref().and_then(|client| client.high(reader));
         let lag = high.and_then(|high| usize::try_from(high - reader.next.signed()).ok());
-        let buffered = reader.buffered();
-        let record_bytes = buffered.memory_bytes() / buffered.records.max(1);
+        let record_bytes = reader.buffered().record_bytes();
         let expected_bytes = lag.unwrap_or(usize::MAX).saturating_mul(record_bytes);
 
         budget.forget(partition);
         budget.queue.push_back((partition, expected_bytes.clamp(1, FETCH_BYTES)));
         reader.defer();
+        self.shrink_fetches();
         self.unassign(partition);
     }
 
@@ -148,9 +203,7 @@ impl Owner {
 
         let now = Instant::now();
         let stream_bytes = budget.stream_bytes(self.readers.len());
-        budget.counted_at = now;
-        budget.used_bytes =
-            self.readers.values_mut().map(|reader| reader.buffered().memory_bytes()).sum();
+        budget.recount(self.readers.values_mut().map(|reader| reader.buffered().bytes).sum(), now);
 
         let is_wanted = budget.queue.iter().any(|(partition, _)| {
             self.readers.get_mut(partition).is_some_and(|reader| needs_turn(reader, stream_bytes))
@@ -170,7 +223,7 @@ impl Owner {
                 && reader.unread_for(now) >= UNREAD_MAX
                 && let Some(dropped) = reader.evict()
             {
-                budget.used_bytes -= dropped.memory_bytes();
+                budget.used_bytes -= dropped.bytes;
                 to_defer.push(*partition);
             }
         }
@@ -194,6 +247,7 @@ impl Owner {
                 planned_bytes += bytes;
                 budget.reserved.insert(partition, (now, if fits { bytes } else { 0 }));
                 budget.admitted_at = now;
+                budget.shrunk_at = Some(now);
                 admitted.push(partition);
             }
             !is_ready

@@ -31,6 +31,9 @@ impl Owner {
 
     /// Assigns a partition at its position. Without a client, the next client will.
     fn assign(&mut self, partition: Partition) -> Result<(), SourceError> {
+        self.active_at = Instant::now();
+        self.adapt_fetches();
+
         let (Some(client), Some(reader)) = (&mut self.client, self.readers.get_mut(&partition))
         else {
             return Ok(());

@@ -8,7 +8,6 @@ use tenure_sdk::source::{BufferOwner, Payload, Record};
 
 use super::{Borrow, Origin};
 use crate::ffi::{Message, Messages};
-use crate::load::Load;
 
 /// Keys and values of neighbours share blocks of this size, in bytes: one that is kept keeps its block.
 const BLOCK_BYTES: usize = 64 * 1024;
@@ -48,10 +47,11 @@ pub(crate) fn lend(origin: &Origin, mut messages: Messages, borrow: Borrow) -> V
     records_of(origin, &shared.messages, headers, payload)
 }
 
-/// Copies what `messages` hold into records, and lets go of them; `load` is what they amount to.
-pub(crate) fn copy(origin: &Origin, load: Load, mut messages: Messages) -> Vec<Record> {
+/// Copies what `messages` hold into records, and lets go of them.
+pub(crate) fn copy(origin: &Origin, mut messages: Messages) -> Vec<Record> {
     let headers = headers_of(origin, &mut messages);
-    let mut blocks = Blocks { left_bytes: load.bytes, block: BytesMut::new() };
+    let left_bytes = messages.iter().map(Message::payload_bytes).sum();
+    let mut blocks = Blocks { left_bytes, block: BytesMut::new() };
     records_of(origin, &messages, headers, |_, bytes| blocks.copy(bytes).into())
 }
 
@@ -85,7 +85,7 @@ fn records_of(
     records
 }
 
-/// Headers of each message; none at all where they are left out: librdkafka makes and frees a buffer for the look alone.
+/// Headers of each message; none at all where they are left out.
 fn headers_of(origin: &Origin, messages: &mut Messages) -> Vec<Headers> {
     if !origin.with_headers {
         return Vec::new();

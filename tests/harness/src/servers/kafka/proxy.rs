@@ -24,6 +24,7 @@ struct State {
     api_to_delay: Option<u8>,
     delayed: Option<Vec<u8>>,
     clients: Vec<TcpStream>,
+    transferred_bytes: usize,
     is_blocked: bool,
     is_closed: bool,
 }
@@ -59,6 +60,12 @@ impl KafkaProxy {
     #[must_use]
     pub fn bootstrap(&self) -> String {
         self.0.address.to_string()
+    }
+
+    /// The size of all requests and responses so far.
+    #[must_use]
+    pub fn transferred_bytes(&self) -> usize {
+        self.0.lock().transferred_bytes
     }
 
     /// Replaces `from` with `to`, which has the same length, in every response.
@@ -135,6 +142,7 @@ impl Shared {
             wire::write_frame(&mut broker, &request)?;
 
             let mut response = wire::read_frame(&mut broker)?;
+            self.lock().transferred_bytes += request.len() + response.len();
             for (from, to) in self.lock().replacements.iter().chain([&advertised]) {
                 if let Some(at) = wire::find(&response, from) {
                     response[at..at + from.len()].copy_from_slice(to);

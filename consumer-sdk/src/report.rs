@@ -6,13 +6,13 @@ pub mod times;
 pub mod totals;
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_model::limits::NAME_BYTES_MAX;
-use tenure_model::{NextOffset, PartitionIndex, TopicName};
+use tenure_model::{NextOffset, Partition, PartitionIndex, TopicName};
 use tenure_platform::processor;
 use tenure_proto::v1;
 use tokio::time::Instant;
@@ -66,6 +66,8 @@ struct Figures {
     handled_count: u64,
     /// Set until the session has it.
     handlers: Option<v1::HandlerReport>,
+    /// Set until the session has them.
+    waiting_for_turn: Option<BTreeSet<Partition>>,
     /// The processor time of the process at the last such report.
     processor_time: Option<(Instant, Duration)>,
 }
@@ -304,6 +306,18 @@ impl Reporter {
         self.0.lock().slow_calls = all;
     }
 
+    /// Sets the partitions that have waited for their turn for 3 s or more.
+    pub fn set_waiting_for_turn(&self, partitions: &[Partition]) {
+        self.0.lock().waiting_for_turn = Some(partitions.iter().copied().collect());
+    }
+
+    /// Sets whether any partition waits for its turn.
+    ///
+    /// Call it only if the member runs one call at a time. The coordinator then takes its slow calls for a single one.
+    pub fn set_turn_limits_rate(&self, limits: bool) {
+        self.0.lock().report.turn_limits_rate = Some(limits);
+    }
+
     /// Sets whether the database's pool has recently had no connection for this member.
     pub fn set_pool_exhausted(&self, is_exhausted: bool) {
         self.0.lock().report.pool_exhausted = is_exhausted;
@@ -358,6 +372,10 @@ impl Reporter {
 
     pub(crate) fn take_handlers(&self) -> Option<v1::HandlerReport> {
         self.0.lock().handlers.take()
+    }
+
+    pub(crate) fn take_waiting_for_turn(&self) -> Option<BTreeSet<Partition>> {
+        self.0.lock().waiting_for_turn.take()
     }
 
     pub(crate) fn to_wire(&self) -> v1::WorkReport {

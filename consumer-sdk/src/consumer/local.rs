@@ -178,6 +178,7 @@ impl Coordinator for LocalCoordinator {
             | Act::SetupError { .. }
             | Act::Work(_)
             | Act::Handlers(_)
+            | Act::WaitingForTurn(_)
             | Act::RefusedWrite { .. } => {}
         }
     }

@@ -93,6 +93,9 @@ impl Running {
             if let Some(handlers) = self.parts.reporter.take_handlers() {
                 self.coordinator.act(Act::Handlers(handlers));
             }
+            if let Some(partitions) = self.parts.reporter.take_waiting_for_turn() {
+                self.coordinator.act(Act::WaitingForTurn(partitions));
+            }
             tokio::time::sleep(REPORT_INTERVAL).await;
         }
     }

@@ -22,7 +22,7 @@ mod connection;
 mod grants;
 mod reports;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -218,6 +218,8 @@ pub enum Act {
     Work(Box<v1::WorkReport>),
     /// The handler times have been measured again.
     Handlers(v1::HandlerReport),
+    /// These partitions, and no others, have waited long for their turn.
+    WaitingForTurn(BTreeSet<Partition>),
     /// A sink has refused a write or a registration. The grant may have ended already.
     RefusedWrite {
         /// The partition.

@@ -431,7 +431,7 @@ impl Coordinator for MemorySession {
                 coordinator
                     .note(format!("setup of {member}: {}", error.as_deref().unwrap_or("ok")));
             }
-            Act::Work(_) | Act::Handlers(_) => {}
+            Act::Work(_) | Act::Handlers(_) | Act::WaitingForTurn(_) => {}
             Act::RefusedWrite { partition, epoch, .. } => {
                 coordinator.note(format!("sink refused {} {epoch}", partition.index));
             }

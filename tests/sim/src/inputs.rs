@@ -36,7 +36,7 @@ inputs!(OF_SESSION, name_of_session, machine::Input {
     machine::Input::Act(Act::Leave { .. } | Act::Stopping) => "session: leave",
     machine::Input::Act(Act::Status { .. }) => "session: status",
     machine::Input::Act(Act::SetupError { .. }) => "session: setup error",
-    machine::Input::Act(Act::Work(_) | Act::Handlers(_)) => "session: work report",
+    machine::Input::Act(Act::Work(_) | Act::Handlers(_) | Act::WaitingForTurn(_)) => "session: work report",
     machine::Input::Act(Act::RefusedWrite { .. }) => "session: refused write",
 });
 

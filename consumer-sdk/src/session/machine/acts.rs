@@ -358,6 +358,7 @@ impl Machine {
             Act::SetupError { error } => self.reports.set_setup_error(error),
             Act::Work(report) => self.reports.work = Some(*report),
             Act::Handlers(report) => self.reports.set_handlers(report),
+            Act::WaitingForTurn(partitions) => self.grants.waiting_for_turn = partitions,
             Act::RefusedWrite { partition, epoch, seen_epoch } => {
                 self.was_refused = true;
                 self.reports.add_refused_write(partition, epoch, seen_epoch)

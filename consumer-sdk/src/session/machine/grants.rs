@@ -38,6 +38,9 @@ pub(super) struct Grants {
     /// End of the member's own lease; grants end no later.
     lease_ends_at: Option<Tick>,
     risk: Risk,
+    pub(super) waiting_for_turn: BTreeSet<Partition>,
+    /// When any grant last committed.
+    committed_at: Option<Tick>,
 }
 
 /// What was said of the member's own lease.
@@ -186,7 +189,9 @@ impl Grants {
             return;
         };
         if held.status.committed.is_some() && status.committed > held.status.committed {
-            (held.went_on_at, held.has_committed) = (now, true);
+            held.went_on_at = now;
+            held.has_committed = true;
+            self.committed_at = Some(now);
         }
         held.status = status;
     }
@@ -232,7 +237,10 @@ impl Grants {
                 && held.status.unavailable().is_none()
                 && now.since(held.went_on_at) < STILL_SAID
         };
-        let version = self.complete.filter(|_| self.held.values().all(runs))?.0;
+        let version = self
+            .complete
+            .filter(|_| self.waiting_for_turn.is_empty() && self.held.values().all(runs))?
+            .0;
         let positions = self.held.values().map(|held| held.position.get()).collect();
         let lags = self.distances(|held| Some((held.position, held.end_offset?)));
         let uncommitted = self.distances(|held| Some((held.status.committed?, held.position)));
@@ -265,6 +273,11 @@ impl Grants {
             held.went_on_at = now;
         }
         held.move_to(position, now);
+
+        // With 200 partitions and calls of 200 ms, a turn comes every 40 s. That is no stall while the queue advances.
+        if self.waiting_for_turn.contains(&partition) && held.status.fault.is_none() {
+            held.went_on_at = held.went_on_at.max(self.committed_at.unwrap_or(held.went_on_at));
+        }
 
         if end_offset.is_some() {
             held.end_seen_at = now;
@@ -305,6 +318,7 @@ impl Grants {
             open_transaction: held.status.open_transaction(),
             failed_runs: held.status.failed_runs,
             awaited_type: held.status.awaited_type(),
+            waits_for_turn: self.waiting_for_turn.contains(partition),
         });
         v1::Heartbeat {
             sequence,

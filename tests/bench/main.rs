@@ -99,27 +99,6 @@ fn bench_of_a_full_machine_counts_elections() {
 
 #[test]
 #[ignore = "full tier"]
-fn service_benchmark_reports_its_bounded_metrics() {
-    let metrics = metrics("service", &[], &["idle_core_share", "shared_keys_rate_ratio"]);
-    for name in ["db_cpu_ratio", "queued_to_execute_ratio", "start_ratio", "rss_ratio"] {
-        is_above_0(&metrics, name);
-    }
-}
-
-#[test]
-#[ignore = "full tier"]
-fn round_trip_limits_a_loop_that_waits_for_each_statement() {
-    let metrics = metrics("service", &["--round-trip-ms", "2", "--seconds", "4"], &[]);
-    let rate = |program| metrics[format!("{program}_12_backlog_per_s")].as_f64().unwrap();
-
-    // The sample may begin and end with a commit of 500 records.
-    assert!(rate("plain") <= 500.0 + 500.0 / 4.0, "{metrics}");
-    assert!(rate("pipelined") > rate("plain"), "{metrics}");
-    is_above_0(&metrics, "queued_to_execute_ratio");
-}
-
-#[test]
-#[ignore = "full tier"]
 fn bench_of_locks_says_rates_and_times() {
     let metrics = metrics("locks", &[], &["lone_p50_ms", "busy_p50_ms"]);
     is_above_0(&metrics, "lone_per_s");
@@ -128,35 +107,25 @@ fn bench_of_locks_says_rates_and_times() {
 
 #[test]
 #[ignore = "full tier"]
-fn batch_listener_runs_on_both_libraries() {
-    is_above_0(&metrics("jvm", &[], &[]), "batch_rate_ratio");
-}
-
-#[test]
-#[ignore = "full tier"]
-fn each_language_is_compared_with_both_loops_across_the_network() {
-    let metrics =
-        metrics("rates", &["--row", "network", "--partitions", "2", "--seconds", "2"], &[]);
+fn each_language_is_compared_with_its_loop() {
+    let rows = "single-raw,trickle-postgres,network,shared-rows-processes,consumer-1000";
+    let metrics = metrics("loops", &["--row", rows], &[]);
+    assert_eq!(metrics["failed_rows"], 0.0, "{metrics}");
 
     for language in ["rust", "python", "spring"] {
-        let figure = |name: &str| metrics[format!("{language}_network_2_{name}")].as_f64().unwrap();
-        let ratio = figure("tenure_per_s") / figure("offset_per_s");
-        assert!((figure("ratio_to_offset") / ratio - 1.0).abs() < 0.05, "{metrics}");
-
-        for program in ["plain", "offset", "tenure"] {
-            // Each of two connections needs at least two round trips of 1 ms for a record.
-            assert!(figure(&format!("{program}_per_s")) <= 1_000.0, "{metrics}");
-            assert!(figure(&format!("{program}_client_cpu_us")) > 0.0, "{metrics}");
-            assert!(figure(&format!("{program}_database_cpu_us")) > 0.0, "{metrics}");
-        }
+        is_above_0(&metrics, &format!("{language}_single_raw_cpu_us_ratio"));
     }
-}
+    is_above_0(&metrics, "python_trickle_postgres_p50_ms_ratio");
+    is_above_0(&metrics, "rust_shared_rows_processes_per_s_ratio");
+    is_above_0(&metrics, "rust_consumer_1000_memory_mib_ratio");
 
-#[test]
-#[ignore = "full tier"]
-fn each_language_reports_its_share_of_the_possible_steps() {
-    let metrics = metrics("rates", &["--row", "steps", "--seconds", "2"], &[]);
-    for language in ["rust", "python", "spring"] {
-        is_above_0(&metrics, &format!("{language}_steps_1_share"));
+    for language in ["rust", "python", "java", "spring"] {
+        let figure = |name: &str| metrics[format!("{language}_network_{name}")].as_f64().unwrap();
+        let ratio = figure("tenure_per_s") / figure("peer_per_s");
+        assert!((figure("per_s_ratio") / ratio - 1.0).abs() < 0.05, "{metrics}");
+
+        // The loop needs at least three round trips of 1 ms for a record.
+        assert!(figure("peer_per_s") <= 350.0, "{metrics}");
+        assert!(figure("peer_database_cpu_us") > 0.0, "{metrics}");
     }
 }

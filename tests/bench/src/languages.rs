@@ -2,24 +2,21 @@
 
 use std::process::Command;
 
-use tenure_harness::process::beside_this;
 use tenure_harness::servers::jvm::Module;
 use tenure_harness::servers::python::Package;
 
-use crate::{BenchError, python};
+use crate::BenchError;
+
+pub(super) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 /// How many calls of one topic Tenure runs at once on Spring Boot's default pool.
 pub(super) const SPRING_CALLS_MAX: u16 = 3;
 
-/// The language of a worker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Language {
-    /// With tokio-postgres.
-    Rust,
-    /// With synchronous psycopg.
-    Python,
-    /// Spring Boot with JDBC.
-    Spring,
+/// A JVM that runs a class of the starter's tests on Spring Boot 4, with its optimizing compiler.
+pub(super) fn java(class: &str, options: &[&str]) -> Result<Command, BenchError> {
+    let module = Module::built("tenure-spring-boot4-tests")?;
+    let options = [&["-XX:TieredStopAtLevel=4", "-Xmx512m"], options].concat();
+    Ok(module.java_with(&options, class))
 }
 
 /// Where a worker reads and writes.
@@ -43,23 +40,8 @@ impl Endpoints<'_> {
     /// A script of `tests/python/bench` that imports `tenure`.
     pub(super) fn python(&self, script: &str) -> Result<Command, BenchError> {
         let mut command = Package::shared()?.python();
-        command.arg(format!("tests/python/bench/{script}")).current_dir(python::ROOT);
+        command.arg(format!("tests/python/bench/{script}")).current_dir(ROOT);
         Ok(self.with_variables(command))
-    }
-
-    /// The same interpreter and driver, with confluent-kafka in place of `tenure`.
-    pub(super) fn python_peer(&self, script: &str) -> Result<Command, BenchError> {
-        let libraries = beside_this("python/bench-peer");
-        if !libraries.join("confluent_kafka").exists() {
-            let mut pip = Package::shared()?.python();
-            pip.args(["-m", "pip", "install", "--quiet", "--target"]).arg(&libraries);
-            pip.args(["--constraint", "tests/python/requirements.txt", "confluent-kafka"]);
-            python::output(&mut pip)?;
-        }
-
-        let mut command = self.python(script)?;
-        command.env("PYTHONPATH", libraries);
-        Ok(command)
     }
 
     /// A `@KafkaListener` of `BenchWorker` on Tenure.
@@ -80,18 +62,6 @@ impl Endpoints<'_> {
         Ok(command)
     }
 
-    /// A `@KafkaListener` of `BenchWorker` on Spring Kafka.
-    pub(super) fn spring_peer(
-        &self,
-        listener: &str,
-        concurrency: u16,
-    ) -> Result<Command, BenchError> {
-        let mut command = self.java(listener, concurrency)?;
-        // An inherited variable such as `TENURE_BIN` would make the starter wrap the peer's pool.
-        command.arg("--spring.autoconfigure.exclude=tenure.spring.TenureAutoConfiguration");
-        Ok(command)
-    }
-
     fn java(&self, listener: &str, concurrency: u16) -> Result<Command, BenchError> {
         let properties = [
             format!("--bench.topic={}", self.topic),
@@ -102,9 +72,7 @@ impl Endpoints<'_> {
             "--spring.kafka.consumer.auto-offset-reset=earliest".to_owned(),
         ];
 
-        let module = Module::built("tenure-spring-boot4-tests")?;
-        let options = ["-XX:TieredStopAtLevel=4", "-Xmx512m"];
-        let mut command = module.java_with(&options, "tenure.spring.BenchWorker");
+        let mut command = java("tenure.spring.BenchWorker", &[])?;
         command.arg(listener).args(properties);
         Ok(command)
     }

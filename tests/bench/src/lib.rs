@@ -4,28 +4,23 @@
 
 mod beside;
 mod commits;
-mod consume;
 mod disk;
 mod drift;
 mod everyday;
 mod failover;
 mod handoff;
 mod heartbeats;
-mod jvm;
 mod languages;
 mod load;
 mod locks;
+mod loops;
 mod machine;
 mod network;
 mod nodes;
-mod orders;
 mod plan;
 mod publish;
-mod python;
-mod rates;
 mod recovery;
 mod scale;
-mod service;
 mod sink_postgres;
 mod stats;
 mod steady;
@@ -41,9 +36,7 @@ use serde_json::{Map, Value, json};
 
 pub use beside::Peer;
 pub use everyday::Program;
-pub use languages::Language;
-pub use rates::Row;
-pub use service::Phase;
+pub use loops::Language;
 pub use stats::{median, percentile};
 
 /// Any reason why a scenario could not be measured.
@@ -69,9 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
     recovery::SCENARIO,
     scale::SCENARIO,
     steady::SCENARIO,
-    consume::SCENARIO,
-    rates::SCENARIO,
-    service::SCENARIO,
+    loops::SCENARIO,
     publish::SCENARIO,
     everyday::SCENARIO,
     handoff::SCENARIO,
@@ -79,8 +70,6 @@ pub const SCENARIOS: &[Scenario] = &[
     sink_postgres::SCENARIO,
     drift::SCENARIO,
     plan::SCENARIO,
-    python::SCENARIO,
-    jvm::SCENARIO,
 ];
 
 /// What the command line says.
@@ -94,22 +83,22 @@ pub struct Options {
     pub beside: Option<Peer>,
     /// Compares with the same over TLS, for `commits`.
     pub tls: bool,
-    /// The only partition count, for `service` and `rates`.
+    /// The partition count of every row, for `loops`.
     pub partitions: Option<u16>,
-    /// The only phase, for `service`.
-    pub phase: Option<Phase>,
-    /// The languages of `rates`; all if it is empty.
+    /// The languages of `loops`; all if it is empty.
     pub languages: Vec<Language>,
-    /// The rows of `rates`; all if it is empty.
-    pub rows: Vec<Row>,
-    /// How long a program runs before it is measured, for `rates` and `everyday`.
+    /// The beginnings of the names of rows, for `loops`; all rows if it is empty.
+    pub rows: Vec<String>,
+    /// Whether `loops` omits the rows without a bound.
+    pub is_only_bounded: bool,
+    /// The seed of the records of `loops`; a fresh one if `None`.
+    pub seed: Option<u32>,
+    /// How long a program runs before it is measured, for `loops` and `everyday`.
     pub warm_up: Option<Duration>,
     /// The programs of `everyday`; all if it is empty.
     pub programs: Vec<Program>,
     /// The producer's rate, for `everyday`.
     pub records_per_s: Option<u32>,
-    /// The delay between workers and the database, for `service` and `python`.
-    pub round_trip: Duration,
     /// Little of everything: whether it works, not how fast it is.
     pub is_small: bool,
 }
@@ -138,6 +127,8 @@ pub struct Measured {
     setup: Map<String, Value>,
     metrics: Vec<Metric>,
     table: Option<table::Table>,
+    /// Whether the text omits the metrics, which are then only in the JSON.
+    has_only_table: bool,
 }
 
 #[derive(Debug)]
@@ -237,7 +228,8 @@ pub fn text(scenario: &Scenario, measured: &Measured) -> String {
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         lines.push(format!("  {name:<42} {value}"));
     }
-    for Metric { name, value, bound, range } in &measured.metrics {
+    let metrics = if measured.has_only_table { &[] } else { &measured.metrics[..] };
+    for Metric { name, value, bound, range } in metrics {
         let verdict = bound.map_or_else(String::new, |bound| {
             format!("  ({bound}: {})", if bound.holds(*value) { "holds" } else { "MISSED" })
         });

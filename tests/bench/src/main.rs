@@ -6,9 +6,7 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use clap::Parser;
-use tenure_bench::{
-    self as bench, Language, Options, Peer, Phase, Program, Row, SCENARIOS, Scenario,
-};
+use tenure_bench::{self as bench, Language, Options, Peer, Program, SCENARIOS, Scenario};
 use tikv_jemallocator::Jemalloc;
 
 /// That of `tenure`: what is measured in this process is what a node would do.
@@ -42,22 +40,22 @@ struct Args {
     /// Fetches and starts a peer, etcd or kafka, and gives it the same load in the same run.
     #[arg(long, value_name = "PEER")]
     beside: Option<Peer>,
-    /// Measures only this partition count; with `service` or `rates`.
+    /// Gives every row this partition count; with `loops`.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     partitions: Option<u16>,
-    /// Measures only this phase; with `service`.
-    #[arg(long)]
-    phase: Option<Phase>,
-    /// Adds this round-trip time to the database; with `service` or `python`.
-    #[arg(long, value_name = "MS", default_value_t = 0)]
-    round_trip_ms: u8,
-    /// Measures only these languages; with `rates`.
+    /// Measures only these languages; with `loops`.
     #[arg(long, value_delimiter = ',')]
     language: Vec<Language>,
-    /// Measures only these rows; with `rates`.
+    /// Measures only the rows whose names begin with one of these; with `loops`.
     #[arg(long, value_delimiter = ',')]
-    row: Vec<Row>,
-    /// Lets each program run so long before it is measured; with `rates` or `everyday`.
+    row: Vec<String>,
+    /// Measures only the rows that have a bound; with `loops`.
+    #[arg(long)]
+    bounded: bool,
+    /// Generates the records from this seed instead of a fresh one; with `loops`.
+    #[arg(long)]
+    seed: Option<u32>,
+    /// Lets each program run so long before it is measured; with `loops` or `everyday`.
     #[arg(long, value_name = "SECONDS")]
     warm_up: Option<u8>,
     /// Measures only these programs; with `everyday`.
@@ -72,12 +70,12 @@ impl Args {
     /// Describes an option that the scenario would ignore.
     fn misplaced_option(&self) -> Option<String> {
         let options = [
-            ("--partitions", self.partitions.is_some(), vec!["service", "rates"]),
-            ("--phase", self.phase.is_some(), vec!["service"]),
-            ("--round-trip-ms", self.round_trip_ms > 0, vec!["service", "python"]),
-            ("--language", !self.language.is_empty(), vec!["rates"]),
-            ("--row", !self.row.is_empty(), vec!["rates"]),
-            ("--warm-up", self.warm_up.is_some(), vec!["rates", "everyday"]),
+            ("--partitions", self.partitions.is_some(), vec!["loops"]),
+            ("--language", !self.language.is_empty(), vec!["loops"]),
+            ("--row", !self.row.is_empty(), vec!["loops"]),
+            ("--bounded", self.bounded, vec!["loops"]),
+            ("--seed", self.seed.is_some(), vec!["loops"]),
+            ("--warm-up", self.warm_up.is_some(), vec!["loops", "everyday"]),
             ("--program", !self.program.is_empty(), vec!["everyday"]),
             ("--records-per-s", self.records_per_s.is_some(), vec!["everyday"]),
         ];
@@ -123,13 +121,13 @@ fn main() -> ExitCode {
         beside: args.beside,
         tls: args.tls,
         partitions: args.partitions,
-        phase: args.phase,
         languages: args.language,
         rows: args.row,
+        is_only_bounded: args.bounded,
+        seed: args.seed,
         warm_up: args.warm_up.map(|seconds| Duration::from_secs(seconds.into())),
         programs: args.program,
         records_per_s: args.records_per_s,
-        round_trip: Duration::from_millis(args.round_trip_ms.into()),
         is_small: args.small,
     };
     match (scenario.run)(&options) {

@@ -14,10 +14,6 @@ const CHUNKS_MAX: usize = 1024;
 ///
 /// Requests are delayed, not spaced out, so pipelined ones wait only once.
 pub(super) fn delayed(port: u16, round_trip: Duration) -> io::Result<u16> {
-    if round_trip.is_zero() {
-        return Ok(port);
-    }
-
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let (own_port, server) = (listener.local_addr()?.port(), ([127, 0, 0, 1], port).into());
     thread::spawn(move || {

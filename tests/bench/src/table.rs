@@ -44,7 +44,15 @@ pub(super) fn with_range(rounds: &Rounds, figure: &str) -> String {
 }
 
 fn number(value: f64) -> String {
-    let decimals = if value < 10.0 && value.fract() != 0.0 { 2 } else { 0 };
+    let decimals = if value.abs() >= 100.0 || value.fract() == 0.0 {
+        0
+    } else if value.abs() >= 10.0 {
+        1
+    } else if value.abs() >= 0.1 {
+        2
+    } else {
+        4
+    };
     format!("{value:.decimals$}")
 }
 

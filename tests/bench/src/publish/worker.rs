@@ -66,6 +66,7 @@ impl Worker {
             .arg("publish")
             .env(JOB, serde_json::to_string(job)?)
             .env("DATABASE_URL", url)
+            .env("TENURE_ONE_AT_A_TIME", "off")
             .env("KAFKA_BOOTSTRAP", bench.kafka.bootstrap())
             .env("TENURE_COORDINATORS", bench.cluster.addresses().join(","));
         Ok(Self { process: Process::spawn("worker", &mut command), database })

@@ -1,24 +1,36 @@
-//! The parts of the JSON decoder that all languages share.
+//! The part of the JSON decoder that precedes pydantic.
 
-use pyo3::exceptions::PyValueError;
+use std::collections::BTreeMap;
+
+use pyo3::create_exception;
+use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
-use pyo3::types::PyBytes;
-use tenure::backend::{Payload, TimeValue};
+use tenure::backend::{self, Choice};
 
-/// The pointer, the literal, and the civil and the absolute text of a [`TimeValue`].
-type Time = (String, String, Option<String>, Option<String>);
+create_exception!(tenure, InvalidRecord, PyException, "The reason for rejecting a record.");
 
-/// The size of the prefix, and the payload and times of an envelope.
-type Parts<'py> = (usize, Option<Bound<'py, PyBytes>>, Vec<Time>);
+type Children<K> = BTreeMap<Option<K>, Vec<usize>>;
 
-/// Raises `ValueError` with the reason for rejecting the record.
-#[pyfunction]
-pub(crate) fn json_parts<'py>(py: Python<'py>, record: &[u8]) -> PyResult<Parts<'py>> {
-    let (json, payload) = tenure::backend::json_parts(record).map_err(PyValueError::new_err)?;
-    let start = record.len() - json.len();
-    let Some(Payload { json, times }) = payload else { return Ok((start, None, Vec::new())) };
+/// The fields of a [`Choice`].
+type Fields = (String, bool, Children<String>, Children<usize>);
 
-    let as_tuple = |time: TimeValue| (time.pointer, time.literal, time.civil, time.absolute);
-    let times = times.into_values().map(as_tuple).collect();
-    Ok((start, Some(PyBytes::new(py, json.as_bytes())), times))
+#[pyclass(frozen)]
+pub(crate) struct Shape(backend::Shape);
+
+#[pymethods]
+impl Shape {
+    #[new]
+    fn new(choices: Vec<Fields>, roots: Vec<usize>) -> Self {
+        let choice = |(kind, is_preprocessed, members, items)| Choice {
+            kind,
+            is_preprocessed,
+            members,
+            items,
+        };
+        Self(backend::Shape { choices: choices.into_iter().map(choice).collect(), roots })
+    }
+
+    fn prepare(&self, record: &[u8], unwraps: bool) -> PyResult<Vec<u8>> {
+        self.0.prepare(record, unwraps).map_err(InvalidRecord::new_err)
+    }
 }

@@ -82,9 +82,11 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", tenure_version::VERSION)?;
     module.add("OUTBOX_SQL", tenure_host::tables::OUTBOX)?;
     module.add("Error", module.py().get_type::<error::Error>())?;
+    module.add("InvalidRecord", module.py().get_type::<json::InvalidRecord>())?;
     module.add_class::<call::Call>()?;
     module.add_class::<host::Host>()?;
     module.add_class::<inbox::Inbox>()?;
+    module.add_class::<json::Shape>()?;
     module.add_class::<lock::Lock>()?;
     module.add_class::<message::Message>()?;
     module.add_class::<plan::Plan>()?;
@@ -94,7 +96,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(script::effect_on_transaction, module)?)?;
     module.add_function(wrap_pyfunction!(script::split_script, module)?)?;
     module.add_function(wrap_pyfunction!(call::is_transient, module)?)?;
-    module.add_function(wrap_pyfunction!(json::json_parts, module)?)?;
     module.add_function(wrap_pyfunction!(publish_sql, module)?)?;
     module.add_function(wrap_pyfunction!(metrics, module)?)?;
     module.add_function(wrap_pyfunction!(settings::parse_postgres_url, module)?)?;

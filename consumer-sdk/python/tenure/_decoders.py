@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ._errors import Reject
+from ._native import InvalidRecord
 
 Decode = Callable[[bytes | None], Any]
 
@@ -27,7 +28,6 @@ def _require_payload(payload: bytes | None) -> bytes:
 def _json_decoder(value_type: Any) -> Decode:
     # Slow to import, and not needed for locks or raw messages.
     from ._json import JsonDecoder
-    from ._json.text import InvalidRecord
 
     decode_json = JsonDecoder(value_type).decode
 

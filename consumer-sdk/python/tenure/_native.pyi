@@ -62,6 +62,15 @@ class Message(Generic[_T, _B]):
 class Error(Exception):
     """A setting is invalid, or an operation of Tenure failed."""
 
+class InvalidRecord(Exception):
+    """The reason for rejecting a record."""
+
+_Choice = tuple[str, bool, dict[str | None, list[int]], dict[int | None, list[int]]]
+
+class Shape:
+    def __init__(self, choices: Sequence[_Choice], roots: list[int]) -> None: ...
+    def prepare(self, record: bytes, unwraps: bool) -> bytes: ...
+
 class Settings:
     database_url: str | None
     has_database_login: bool
@@ -175,9 +184,6 @@ def effect_on_transaction(sql: str) -> Literal["keeps", "rolls back", "escapes"]
 def split_script(sql: str) -> list[tuple[str, bool]]: ...
 def decisive(diagnoses: Sequence[tuple[str | None, str | None, str | None]]) -> int: ...
 def is_transient(described: _Described) -> bool: ...
-def json_parts(
-    record: bytes,
-) -> tuple[int, bytes | None, list[tuple[str, str, str | None, str | None]]]: ...
 def publish_sql(
     group: str,
     topic: str,

@@ -4,14 +4,17 @@ mod connect;
 mod exact;
 mod logical;
 mod number;
+mod pydantic;
 #[cfg(test)]
 mod tests;
+mod tokens;
 
 use serde::de::DeserializeOwned;
 
 pub use self::connect::Payload;
 use self::connect::{Envelope, Times};
 pub use self::logical::TimeValue;
+pub use self::pydantic::{Choice, Shape};
 
 /// Decodes the value of a record, or returns the reason for rejecting it.
 pub(crate) fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, String> {

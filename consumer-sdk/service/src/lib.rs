@@ -75,7 +75,7 @@ pub mod backend {
     pub use crate::home::Work;
     pub use crate::home::{Home, Pending, write_separately};
     pub use crate::homes::combined::{Combined, postgres_settings};
-    pub use crate::json::{Payload, TimeValue, json_parts};
+    pub use crate::json::{Choice, Payload, Shape, TimeValue, json_parts};
     pub use crate::resume::resume_here;
     pub use crate::route::callbacks::{CALLBACK_MAX, ForeignCallbacks};
     pub use crate::route::condition::Condition;

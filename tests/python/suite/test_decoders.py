@@ -4,6 +4,7 @@ import json
 import random
 import re
 import struct
+import sys
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, make_dataclass
@@ -12,6 +13,7 @@ from decimal import Decimal
 from enum import Enum
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple
+from uuid import UUID
 
 import pytest
 from pydantic import (
@@ -153,6 +155,10 @@ class Aliased(BaseModel, strict=True):
     nested: Decimal = Field(validation_alias=AliasChoices("other", AliasPath("a", 1, "b")))
 
 
+class Last(BaseModel):
+    amount: Decimal = Field(validation_alias=AliasPath("history", -1))
+
+
 class Tree(BaseModel):
     default: Decimal
     children: "list[Tree]" = []
@@ -189,6 +195,7 @@ class Open(BaseModel, extra="allow"):
         (Pair, '["a", @]'),
         (Totals, '{"type": @}'),
         (Tree, '{"default": @, "children": [{"default": @}]}'),
+        (Last, '{"history": [0, @]}'),
         (Aliased, '{"at": "2026-01-01T00:00:00Z", "Plain": @, "a": [0, {"b": @}]}'),
     ],
 )
@@ -206,6 +213,63 @@ def test_number_that_would_become_a_double_is_rejected(value_type):
 def test_validator_still_receives_a_number():
     cents = Annotated[Decimal, BeforeValidator(lambda value: value / 100)]
     assert decoder_for(cents)(b"150.0") == Decimal("1.5")
+
+
+class Line(BaseModel):
+    id: str
+    price: Decimal
+    weight: float
+
+
+class Order(BaseModel):
+    id: UUID
+    at: datetime
+    lines: list[Line]
+
+
+@pytest.mark.parametrize("value_type", [Order, dict])
+@pytest.mark.parametrize("framing", ["plain", "confluent", "connect"])
+def test_python_visits_no_value_of_an_ordinary_record(value_type: Any, framing: str) -> None:
+    line = '{"id": "7c9e6679-7425-40de-944b-e07fc1f04e71", "price": 20.0, "weight": 1.0E-4}'
+    at = {"field": "at", "type": "int64", "name": "org.apache.kafka.connect.data.Timestamp"}
+    schema = json.dumps({"type": "struct", "fields": [at]})
+    decode = decoder_for(value_type)
+
+    def calls_for(line_count: int) -> int:
+        lines = ", ".join([line] * line_count)
+        order = f'{{"id": "{UUID(int=1)}", "at": 1700000000123, "lines": [{lines}]}}'
+        envelope = f'{{"schema": {schema}, "payload": {order}}}'
+        record = {"plain": order, "confluent": "\0\0\0\0\7" + order, "connect": envelope}[framing]
+
+        events: list[str] = []
+        sys.setprofile(lambda _frame, event, _argument: events.append(event))
+        try:
+            value = decode(record.encode())
+        finally:
+            sys.setprofile(None)
+
+        assert repr(value).count("20.0") == line_count
+        return len(events)
+
+    # The first call may import a module.
+    calls_for(1)
+    assert calls_for(1) == calls_for(100)
+
+
+def test_rejection_names_the_path_of_its_number() -> None:
+    record = b'{"a": [{}, [1.50]], "b\\u0021": [1.50, {"c": 2.50, "d": %b}]}' % LONG.encode()
+    with pytest.raises(Reject, match=f"JSON: b!: 1: d: {LONG} would be rounded"):
+        decoder_for(dict)(record)
+
+
+def test_envelopes_with_different_schemas_may_alternate() -> None:
+    decode = decoder_for(record_of(Decimal))
+
+    for scale, expected in [("2", "19.90"), ("3", "1.990"), ("2", "19.90")]:
+        field = {"field": "v", "name": "org.apache.kafka.connect.data.Decimal"}
+        schema = {"type": "struct", "fields": [field | {"parameters": {"scale": scale}}]}
+        record = json.dumps({"schema": schema, "payload": {"v": "B8Y="}})
+        assert str(decode(record.encode()).v) == expected
 
 
 def test_every_double_arrives_unchanged():

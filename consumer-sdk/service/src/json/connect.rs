@@ -1,6 +1,8 @@
 //! The envelope that Kafka Connect's `JsonConverter` writes with `schemas.enable=true`.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use serde::de::{DeserializeOwned, Deserializer, Error, Visitor, value};
 use serde::{Deserialize, forward_to_deserialize_any};
@@ -11,6 +13,11 @@ use super::logical::{Logical, TimeValue};
 
 /// Each time has a copy of its pointer, so a long key above a long array would take quadratic memory.
 const POINTER_BYTES_MAX: usize = 1000;
+
+thread_local! {
+    /// The last schema with its text. Parsing it would be most of a record's cost, and consecutive records repeat it.
+    static LAST_SCHEMA: RefCell<(String, Rc<Value>)> = RefCell::default();
+}
 
 /// The payload of an envelope.
 #[derive(Debug)]
@@ -26,13 +33,15 @@ pub(super) type Times = BTreeMap<usize, TimeValue>;
 
 pub(super) struct Envelope<'a> {
     json: &'a [u8],
-    members: Members<'a>,
+    schema: Rc<Value>,
+    payload: &'a RawValue,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Members<'a> {
-    schema: Value,
+    #[serde(borrow)]
+    schema: &'a RawValue,
     #[serde(borrow)]
     payload: &'a RawValue,
 }
@@ -42,9 +51,17 @@ impl<'a> Envelope<'a> {
         let first_key = json.trim_ascii_start().strip_prefix(b"{")?.trim_ascii_start();
         first_key.strip_prefix(br#""schema""#)?;
 
-        let members: Members<'a> = serde_json::from_slice(json).ok()?;
-        let has_schema = members.schema.is_null() || members.schema["type"].is_string();
-        has_schema.then_some(Self { json, members })
+        let Members { schema, payload } = serde_json::from_slice(json).ok()?;
+        let schema = LAST_SCHEMA.with_borrow_mut(|last| {
+            if last.0 != schema.get() {
+                *last =
+                    (schema.get().to_owned(), Rc::new(serde_json::from_str(schema.get()).ok()?));
+            }
+            Some(Rc::clone(&last.1))
+        })?;
+
+        let has_schema = schema.is_null() || schema["type"].is_string();
+        has_schema.then_some(Self { json, schema, payload })
     }
 
     /// The times, by their offsets in the whole envelope.
@@ -59,7 +76,7 @@ impl<'a> Envelope<'a> {
     }
 
     pub(super) fn payload(&self) -> Result<Payload, &'static str> {
-        let source = self.members.payload.get();
+        let source = self.payload.get();
         let mut json = String::new();
         let mut times = Times::new();
         let mut copied = 0;
@@ -85,7 +102,7 @@ impl<'a> Envelope<'a> {
     /// The values that have a logical type, in the order of the text.
     fn search(&self) -> Result<Vec<(&'a RawValue, Logical)>, &'static str> {
         let mut search = Search::default();
-        search.visit(&self.members.schema, self.members.payload)?;
+        search.visit(&self.schema, self.payload)?;
         search.found.sort_by_key(|(raw, _)| offset_in(self.json, raw));
         Ok(search.found)
     }
@@ -118,14 +135,19 @@ impl<'a> Search<'a> {
 
     fn visit_children(&mut self, schema: &Value, raw: &'a RawValue) -> Result<(), &'static str> {
         match schema["type"].as_str() {
-            Some("struct") => members(raw)
-                .try_for_each(|(name, member)| self.enter(&name, field(schema, &name), member)),
+            Some("struct") => {
+                let mut members = members(raw);
+                schema["fields"].as_array().into_iter().flatten().try_for_each(|field| {
+                    let found = field["field"].as_str().and_then(|name| members.remove_entry(name));
+                    found.map_or(Ok(()), |(name, member)| self.enter(&name, field, member))
+                })
+            }
             Some("array") => {
                 items(raw).try_for_each(|(at, item)| self.enter(&at, &schema["items"], item))
             }
-            Some("map") if raw.get().starts_with('{') => {
-                members(raw).try_for_each(|(key, value)| self.enter(&key, &schema["values"], value))
-            }
+            Some("map") if raw.get().starts_with('{') => members(raw)
+                .iter()
+                .try_for_each(|(key, value)| self.enter(key, &schema["values"], value)),
             // A map whose keys are not strings is an array of pairs.
             Some("map") => items(raw).try_for_each(|(at, pair)| {
                 items(pair).zip(["keys", "values"]).try_for_each(|((side, part), name)| {
@@ -137,6 +159,10 @@ impl<'a> Search<'a> {
     }
 
     fn enter(&mut self, key: &str, schema: &Value, raw: &'a RawValue) -> Result<(), &'static str> {
+        // Most fields have neither a logical type nor children.
+        if schema["name"].is_null() && !raw.get().starts_with(['{', '[']) {
+            return Ok(());
+        }
         self.descend(&key.replace('~', "~0").replace('/', "~1"), schema, raw)
     }
 
@@ -155,14 +181,9 @@ impl<'a> Search<'a> {
     }
 }
 
-fn field<'s>(schema: &'s Value, name: &str) -> &'s Value {
-    let mut fields = schema["fields"].as_array().into_iter().flatten();
-    fields.find(|field| field["field"] == name).unwrap_or(&Value::Null)
-}
-
 /// The members of an object. Any other value has none.
-fn members(raw: &RawValue) -> impl Iterator<Item = (String, &RawValue)> {
-    serde_json::from_str::<BTreeMap<String, &RawValue>>(raw.get()).unwrap_or_default().into_iter()
+fn members(raw: &RawValue) -> BTreeMap<String, &RawValue> {
+    serde_json::from_str(raw.get()).unwrap_or_default()
 }
 
 /// The items of an array with their indexes. Any other value has none.

@@ -12,7 +12,8 @@ use serde::de::{DeserializeOwned, Error, Visitor};
 
 use self::adapter::Exact;
 use super::connect::Times;
-use super::number::{bare_words, is_double, shown};
+use super::number::{is_double, shown};
+use super::tokens::tokens;
 
 /// Python writes these words, which are not JSON. Their substitutes are, and they overflow every type but a float field.
 const NON_FINITE: [(&str, &str); 3] =
@@ -35,7 +36,7 @@ pub(super) fn decode<T: DeserializeOwned>(json: &[u8], times: &Times) -> Result<
 
 fn substitute_non_finite(json: &[u8]) -> Option<Vec<u8>> {
     let (mut result, mut copied) = (Vec::new(), 0);
-    for word in bare_words(json) {
+    for word in tokens(json) {
         let found = NON_FINITE.iter().find(|(name, _)| name.as_bytes() == &json[word.clone()]);
         if let Some((_, substitute)) = found {
             result.extend([&json[copied..word.start], substitute.as_bytes()].concat());
@@ -111,7 +112,7 @@ impl<'a> Pass<'a> {
 
 fn inexact_literals(json: &[u8]) -> Vec<(u64, &str)> {
     let mut found = Vec::new();
-    for word in bare_words(json) {
+    for word in tokens(json) {
         let Ok(literal) = str::from_utf8(&json[word]) else { continue };
         // `serde_json` passes these as integers.
         if literal.parse::<u64>().is_ok() || literal.parse::<i64>().is_ok() {

@@ -1,7 +1,6 @@
 //! JSON numbers as they are written.
 
 use std::fmt::LowerExp;
-use std::ops::Range;
 
 /// A number without its notation: `digits` times ten to the power of `exponent`.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,11 +40,12 @@ impl Number {
         self.exponent >= 0
     }
 
-    /// The plain notation of an integer that may fit 128 bits.
+    /// The plain notation of an integer; `None` beyond 4,300 digits, which is Python's limit.
     pub(super) fn integer(&self) -> Option<String> {
-        let zeros = usize::try_from(self.exponent).ok().filter(|zeros| *zeros < 39)?;
+        let zeros = usize::try_from(self.exponent).ok();
+        let zeros = zeros.filter(|zeros| self.digits.len() + zeros <= 4300)?;
         let sign = if self.is_negative { "-" } else { "" };
-        Some(format!("{sign}0{}{}", self.digits, "0".repeat(zeros)))
+        Some(format!("{sign}{:0>1}{}", self.digits, "0".repeat(zeros)))
     }
 
     /// Whether this is `float` in its shortest notation, or rounded to as many digits as this has.
@@ -74,41 +74,27 @@ fn signed(length: usize) -> i64 {
     i64::try_from(length).expect("a length is at most isize::MAX")
 }
 
-/// Whether a producer can have written `literal` for a double, so that a double loses none of it.
-pub(super) fn is_double(literal: &str) -> bool {
-    let has_exponent = literal.contains(['e', 'E']);
-    if literal.len() <= 15 && !has_exponent {
-        return true;
-    }
-    let (Some(number), Ok(float)) = (Number::parse(literal), literal.parse::<f64>()) else {
-        return false;
-    };
-
-    // Before version 19, Java can be one off in the last digit of a large double.
-    let is_large = has_exponent && number.digits.len() == 17 && float.abs() >= 1e19;
-    float.is_finite() && (is_large || number.is_notation_of(float))
+/// Whether `literal` has so few digits that a double holds them all.
+pub(super) fn is_short(literal: &str) -> bool {
+    literal.len() <= 15 && !literal.contains(['e', 'E'])
 }
 
-/// Finds the numbers and other bare words of a JSON text.
-pub(super) fn bare_words(json: &[u8]) -> impl Iterator<Item = Range<usize>> {
-    let is_in_word = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
-    let (mut at, mut is_in_string) = (0, false);
+/// Whether a producer can have written `literal` for a double, so that a double loses none of it.
+pub(super) fn is_double(literal: &str) -> bool {
+    if is_short(literal) {
+        return true;
+    }
+    let Ok(float) = literal.parse::<f64>() else { return false };
 
-    std::iter::from_fn(move || {
-        loop {
-            let (start, byte) = (at, json.get(at)?);
-            at += 1;
-            match byte {
-                b'"' => is_in_string = !is_in_string,
-                b'\\' => at += 1,
-                _ if !is_in_string && is_in_word(byte) => {
-                    at += json[at..].iter().take_while(|byte| is_in_word(byte)).count();
-                    return Some(start..at);
-                }
-                _ => {}
-            }
-        }
-    })
+    // Most producers write the shortest notation, as serde_json does.
+    if serde_json::to_string(&float).is_ok_and(|shortest| shortest == literal) {
+        return true;
+    }
+    let Some(number) = Number::parse(literal) else { return false };
+
+    // Before version 19, Java can be one off in the last digit of a large double.
+    let is_large = literal.contains(['e', 'E']) && number.digits.len() == 17 && float.abs() >= 1e19;
+    float.is_finite() && (is_large || number.is_notation_of(float))
 }
 
 /// Shortens a literal for a message.

@@ -1,6 +1,7 @@
 //! The built-in JSON decoder. `docs/reference/decoders.md` describes what it accepts.
 
 mod connect;
+mod document;
 mod exact;
 mod logical;
 mod number;
@@ -8,11 +9,13 @@ mod pydantic;
 #[cfg(test)]
 mod tests;
 mod tokens;
+pub(crate) mod tree;
 
 use serde::de::DeserializeOwned;
 
 pub use self::connect::Payload;
 use self::connect::{Envelope, Times};
+pub(crate) use self::document::Document;
 pub use self::logical::TimeValue;
 pub use self::pydantic::{Choice, Shape};
 
@@ -33,15 +36,6 @@ pub(crate) fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, String> {
     }
 }
 
-/// The undecoded JSON of a record, without a prefix or an envelope.
-pub(crate) fn document(record: &[u8]) -> Result<Box<serde_json::value::RawValue>, String> {
-    let parsed = match json_parts(record)? {
-        (_, Some(payload)) => serde_json::from_str(&payload.json),
-        (json, None) => serde_json::from_slice(json),
-    };
-    parsed.map_err(|error| error.to_string())
-}
-
 /// The JSON of a record without its prefix, and the payload if that JSON is an envelope of Kafka Connect.
 ///
 /// # Errors
@@ -54,7 +48,7 @@ pub fn json_parts(record: &[u8]) -> Result<(&[u8], Option<Payload>), &'static st
 }
 
 /// Removes a byte order mark, or the schema ID of Confluent's JSON Schema serializer.
-pub(crate) fn without_prefix(record: &[u8]) -> Result<&[u8], &'static str> {
+fn without_prefix(record: &[u8]) -> Result<&[u8], &'static str> {
     match record {
         [0xef, 0xbb, 0xbf, json @ ..] => Ok(json),
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'{' | b'[', 0, ..] | [0, b'{' | b'[', ..] => {

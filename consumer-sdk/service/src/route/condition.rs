@@ -3,14 +3,12 @@
 mod near_miss;
 mod unselected;
 
-use std::collections::HashMap;
-
-use serde_json::value::RawValue;
 use tenure_sdk::source::Record;
 
 pub(super) use self::near_miss::nearly_holds;
 pub(crate) use self::unselected::{Unselected, conditions_text};
-use crate::json;
+use crate::json::tree::{Content, Tree};
+use crate::route::delivery::Delivery;
 
 /// Requires that a part of a record has one of several values.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,16 +39,15 @@ impl Condition {
     }
 
     /// Fails for a value that is not JSON, which must not be skipped unnoticed.
-    pub(super) fn holds(&self, record: &Record) -> Result<bool, String> {
+    pub(super) fn holds(&self, record: &Delivery) -> Result<bool, String> {
         match self {
             Self::Header(name, values) => {
                 let found = header(record, name);
                 Ok(values.iter().any(|value| found == Some(value)))
             }
             Self::Field(path, values) => {
-                let Some(payload) = record.value.as_deref() else { return Ok(false) };
-                let document: Box<RawValue> = json::document(payload)?;
-                Ok(field(&document, path).is_some_and(|found| values.contains(&text(found))))
+                let found = record.document().field(path)?.map(text);
+                Ok(values.iter().any(|value| found == Some(value.as_bytes())))
             }
         }
     }
@@ -85,14 +82,53 @@ fn header<'r>(record: &'r Record, name: &str) -> Option<&'r [u8]> {
     record.headers.iter().rfind(|(found, _)| found == name)?.1.as_deref()
 }
 
-fn field<'v>(mut value: &'v RawValue, path: &str) -> Option<&'v RawValue> {
-    for name in path.split('.') {
-        value = serde_json::from_str::<HashMap<String, &RawValue>>(value.get()).ok()?.get(name)?;
-    }
-    Some(value)
+/// A string without its quotes, or any other value as it is written.
+fn text(value: &Tree) -> &[u8] {
+    if let Content::String(text) = value.content() { text.as_bytes() } else { &value.text }
 }
 
-/// A string without its quotes, or any other value as it is written.
-fn text(value: &RawValue) -> String {
-    serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned())
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::json::tree::tests::PARSED_BYTES;
+    use crate::route::selection::Selection;
+    use crate::testing::MessageBuilder;
+
+    fn record(value: &str) -> Arc<Delivery> {
+        MessageBuilder::new("events").payload(value).build(()).record
+    }
+
+    fn field(path: &str, value: &str) -> Condition {
+        Condition::Field(path.into(), vec![value.into()])
+    }
+
+    #[test]
+    fn record_is_parsed_once_for_all_conditions_near_misses_and_selections() {
+        let value =
+            format!(r#"{{"meta": {{"type": "other"}}, "text": "{}"}}"#, "x".repeat(100_000));
+        let record = record(&value);
+
+        for number in 0..40 {
+            for path in ["meta.type".to_owned(), format!("field-{number}")] {
+                let condition = field(&path, &format!("type-{number}"));
+                assert_eq!(condition.holds(&record), Ok(false));
+                assert!(!nearly_holds(&condition, &record));
+                assert!(!Selection(vec![vec![condition]]).selects(&record));
+            }
+        }
+        assert_eq!(field("meta.type", "other").holds(&record), Ok(true));
+        assert_eq!(PARSED_BYTES.get() / value.len(), 1);
+    }
+
+    #[test]
+    fn field_of_a_value_that_is_not_json_is_an_error() {
+        for value in ["", "text", r#"{"type": "a""#, r#"{"type": "a"} 1"#, "[1,", "\0\0\0\0\x01a"] {
+            assert!(field("type", "a").holds(&record(value)).is_err(), "{value}");
+        }
+        for value in ["7", "null", r#""a""#, r#"[{"type": "a"}]"#] {
+            assert_eq!(field("type", "a").holds(&record(value)), Ok(false), "{value}");
+        }
+    }
 }

@@ -3,18 +3,20 @@
 use std::fmt;
 use std::ops::Deref;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::source::Record;
 
 use super::callbacks::{Callback, Callbacks, ForeignCallbacks};
+use crate::json::Document;
 
 /// A record on its way through the decoder, the `before` step and the handler.
 pub struct Delivery {
     record: Record,
+    document: OnceLock<Box<Document>>,
     // The wrappers keep `Message` unwind-safe. No foreign code runs under these locks.
     grant: AssertUnwindSafe<Arc<Grant>>,
     /// `None` until a transaction handles the record, and after the commit.
@@ -68,6 +70,7 @@ impl Delivery {
     ) -> Arc<Self> {
         Arc::new(Self {
             record,
+            document: OnceLock::new(),
             grant: AssertUnwindSafe(Arc::clone(grant)),
             callbacks: AssertUnwindSafe(Mutex::default()),
             origin,
@@ -77,6 +80,11 @@ impl Delivery {
             is_unfenced: AtomicBool::new(false),
             absorbed: AssertUnwindSafe(Mutex::default()),
         })
+    }
+
+    /// The record's value, which all conditions share.
+    pub(crate) fn document(&self) -> &Document {
+        self.document.get_or_init(|| Box::new(Document::of(&self.record)))
     }
 
     /// The grant under which the record is handled.

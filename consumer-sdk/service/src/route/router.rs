@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture};
 use tenure_sdk::sink::BoxError;
-use tenure_sdk::source::Record;
 use tokio::sync::Semaphore;
 
 use crate::route::condition::{Condition, Unselected, nearly_holds};
@@ -66,7 +65,7 @@ struct Routed(usize, Value);
 type Selection = Result<Option<usize>, String>;
 
 impl<X: Send + 'static> Router<X> {
-    fn select(&self, record: &Record) -> Selection {
+    fn select(&self, record: &Delivery) -> Selection {
         for (at, branch) in self.branches.iter().enumerate() {
             let mut results = branch.route.conditions().iter().map(|each| each.holds(record));
             if results.find(|holds| *holds != Ok(true)).unwrap_or(Ok(true))? {
@@ -76,9 +75,14 @@ impl<X: Send + 'static> Router<X> {
         Ok(None)
     }
 
-    fn unselected(&self, record: &Record) -> Unselected {
-        let mut each = self.branches.iter().map(|branch| branch.route.conditions());
-        let nearly_met = each.find(|all| all.iter().all(|one| nearly_holds(one, record)));
+    fn unselected(&self, record: &Delivery) -> Unselected {
+        // One search for all values of a header or a field excludes most handlers.
+        let near = Vec::from_iter(self.conditions.iter().filter(|all| nearly_holds(all, record)));
+        let may_hold = |one: &Condition| near.iter().any(|all| all.follows_from(one));
+
+        let each = self.branches.iter().map(|branch| branch.route.conditions());
+        let mut candidates = each.filter(|all| all.iter().all(may_hold));
+        let nearly_met = candidates.find(|all| all.iter().all(|one| nearly_holds(one, record)));
         Unselected {
             conditions: Arc::clone(&self.conditions),
             nearly_met: nearly_met.map(<[_]>::to_vec),

@@ -8,9 +8,9 @@ use std::hash::{DefaultHasher, Hasher};
 use serde::{Deserialize, Serialize};
 use tenure_sdk::model::TopicName;
 use tenure_sdk::model::limits::{OVERSIZED_SELECTION, SELECTION_BYTES_MAX};
-use tenure_sdk::source::Record;
 
 use crate::route::condition::Condition;
+use crate::route::delivery::Delivery;
 use crate::route::selector::{Selector, select};
 
 /// The conditions of a member's handlers for one topic.
@@ -56,12 +56,12 @@ impl Selection {
         if text.is_empty() { Some(Self::default()) } else { conditions_of(text, topic).map(Self) }
     }
 
-    pub(crate) fn selects(&self, record: &Record) -> bool {
+    pub(crate) fn selects(&self, record: &Delivery) -> bool {
         self.met_by(record).is_some()
     }
 
     /// The conditions of the first handler that selects `record`, each with only the value that matches.
-    pub(crate) fn met_by(&self, record: &Record) -> Option<impl Iterator<Item = Condition>> {
+    pub(crate) fn met_by(&self, record: &Delivery) -> Option<impl Iterator<Item = Condition>> {
         let holds = |condition: &Condition| condition.holds(record) == Ok(true);
         let all = self.0.iter().find(|all| all.iter().all(holds))?;
         Some(all.iter().flat_map(Condition::alternatives).filter(holds))

@@ -95,8 +95,9 @@ impl NewTypes {
         }
 
         // For a week after a rollout, this member's own selection is usually the only new one.
-        let matches =
-            |id| self.selections.get(&id).map(|one| *one != self.own && one.selects(record));
+        let selects = |one: &Selection| *one != self.own && one.selects(record);
+        let found = BTreeMap::from_iter(self.selections.iter().map(|(id, one)| (id, selects(one))));
+        let matches = |id| found.get(&id).copied();
         let adds = |from, to| self.selections[&to].adds_to(&self.selections[&from]);
         // Without letters, a stored record stays among the deferred ones.
         let can_keep = self.keeps_letters || record.origin != Origin::Topic;

@@ -2,16 +2,12 @@
 //!
 //! A mistake here makes a dead letter and never calls a handler, so the rules are generous.
 
-use std::fmt;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::de::{Deserializer, MapAccess, Visitor};
-use serde_json::value::RawValue;
-use tenure_sdk::source::Record;
 
 use super::{Condition, header};
-use crate::json;
+use crate::json::tree::{Content, Tree};
+use crate::route::delivery::Delivery;
 
 /// How many strings, arrays and objects around a value are opened.
 const WRAPPERS_MAX: u8 = 4;
@@ -23,7 +19,7 @@ const CLOUD_EVENTS: [&str; 4] = ["ce_", "ce-", "cloudEvents_", "cloudEvents:"];
 const JAVA_CLASS: [&str; 2] = ["__TypeId__", "__ContentTypeId__"];
 
 /// Whether `condition` holds, or would if the record were written differently.
-pub(crate) fn nearly_holds(condition: &Condition, record: &Record) -> bool {
+pub(crate) fn nearly_holds(condition: &Condition, record: &Delivery) -> bool {
     match condition {
         Condition::Header(name, values) if JAVA_CLASS.contains(&name.as_str()) => {
             let classes: Vec<_> = values.iter().map(|class| without_package(class)).collect();
@@ -63,39 +59,39 @@ fn without_package(class: &[u8]) -> &[u8] {
 }
 
 /// Whether the record is a CloudEvent whose attributes are in its value. Many producers omit the content type.
-fn is_structured(record: &Record) -> bool {
+fn is_structured(record: &Delivery) -> bool {
     header(record, "content-type").is_some_and(|kind| kind.starts_with(b"application/cloudevents"))
         || in_value(record, "specversion", &[b"1.0", b"0.3"])
 }
 
-fn in_headers(record: &Record, is_named: impl Fn(&str) -> bool, wanted: &[&[u8]]) -> bool {
+fn in_headers(record: &Delivery, is_named: impl Fn(&str) -> bool, wanted: &[&[u8]]) -> bool {
     let named = record.headers.iter().filter(|(found, _)| is_named(found));
     named.filter_map(|(_, value)| value.as_deref()).any(|found| resembles_any(found, wanted))
 }
 
-fn in_value(record: &Record, path: &str, wanted: &[&[u8]]) -> bool {
-    let value = record.value.as_deref().and_then(|value| json::without_prefix(value).ok());
-    value.is_some_and(|json| in_json(json, path, wanted, WRAPPERS_MAX))
+fn in_value(record: &Delivery, path: &str, wanted: &[&[u8]]) -> bool {
+    in_json(&record.document().whole, path, wanted, WRAPPERS_MAX)
 }
 
 /// Follows `path`, also into arrays, into strings that hold JSON, and into Connect's envelope.
-fn in_json(json: &[u8], path: &str, wanted: &[&[u8]], wrappers: u8) -> bool {
-    let inside = |json: &[u8]| wrappers > 0 && in_json(json, path, wanted, wrappers - 1);
+fn in_json(json: &Tree, path: &str, wanted: &[&[u8]], wrappers: u8) -> bool {
+    let inside = |json: &Tree| wrappers > 0 && in_json(json, path, wanted, wrappers - 1);
 
-    match Json::parse(json) {
-        Json::Object(members) => members.iter().any(|(name, value)| {
-            let is_payload = name == "payload" && members.iter().any(|(name, _)| name == "schema");
+    match json.content() {
+        Content::Object(members) => members.iter().any(|(name, value)| {
+            let is_payload = name == "payload" && json.member("schema").is_some();
             let is_found = after_name(path, name).is_some_and(|rest| match rest {
-                "" => resembles_any(value.get().as_bytes(), wanted),
-                rest => in_json(value.get().as_bytes(), rest, wanted, wrappers),
+                "" => resembles_any(&value.text, wanted),
+                rest => in_json(value, rest, wanted, wrappers),
             });
-            is_found || (is_payload && inside(value.get().as_bytes()))
+            is_found || (is_payload && inside(value))
         }),
-        Json::Array(items) => items.iter().any(|item| inside(item.get().as_bytes())),
-        Json::String(text) => {
-            inside(text.as_bytes()) || STANDARD.decode(&text).is_ok_and(|bytes| inside(&bytes))
+        Content::Array(items) => items.iter().any(inside),
+        Content::String(text) => {
+            inside(&Tree::new(text.clone()))
+                || STANDARD.decode(text).is_ok_and(|bytes| inside(&Tree::new(bytes)))
         }
-        Json::Other => false,
+        Content::Other => false,
     }
 }
 
@@ -114,7 +110,7 @@ fn is_same_name(one: &str, other: &str) -> bool {
 }
 
 fn resembles_any(found: &[u8], wanted: &[&[u8]]) -> bool {
-    let text = as_text(found);
+    let text = Tree::new(as_text(found));
     let resembles_text = |wanted: &str| {
         is_binary_integer(found, wanted) || resembles(&text, wanted.trim_matches('"'), WRAPPERS_MAX)
     };
@@ -142,15 +138,16 @@ fn is_binary_integer(found: &[u8], wanted: &str) -> bool {
 }
 
 /// Looks for `wanted` inside of quotes, arrays, objects and lists.
-fn resembles(found: &str, wanted: &str, wrappers: u8) -> bool {
-    let inside = |found: &str| wrappers > 0 && resembles(found, wanted, wrappers - 1);
+fn resembles(found: &Tree, wanted: &str, wrappers: u8) -> bool {
+    let inside = |found: &Tree| wrappers > 0 && resembles(found, wanted, wrappers - 1);
+    let text = String::from_utf8_lossy(&found.text);
 
-    is_same_value(found, wanted)
-        || match Json::parse(found.as_bytes()) {
-            Json::Object(members) => members.iter().any(|(_, value)| inside(value.get())),
-            Json::Array(items) => items.iter().any(|item| inside(item.get())),
-            Json::String(text) => inside(&text),
-            Json::Other => found.split([';', ',']).any(|part| is_same_value(part, wanted)),
+    is_same_value(&text, wanted)
+        || match found.content() {
+            Content::Object(members) => members.iter().any(|(_, value)| inside(value)),
+            Content::Array(items) => items.iter().any(inside),
+            Content::String(text) => inside(&Tree::new(text.clone())),
+            Content::Other => text.split([';', ',']).any(|part| is_same_value(part, wanted)),
         }
 }
 
@@ -173,44 +170,4 @@ fn is_same_number(one: &str, other: &str) -> bool {
 fn is_qualified(found: &str, class: &str) -> bool {
     class.starts_with(char::is_uppercase)
         && found.strip_suffix(class).is_some_and(|scope| scope.ends_with(['.', ':', '$', '+']))
-}
-
-/// The outermost level of a JSON text.
-enum Json<'a> {
-    /// Includes repeated names.
-    Object(Vec<(String, &'a RawValue)>),
-    Array(Vec<&'a RawValue>),
-    String(String),
-    /// Another value, or no JSON at all.
-    Other,
-}
-
-impl<'a> Json<'a> {
-    fn parse(text: &'a [u8]) -> Self {
-        let parsed = match text.trim_ascii_start().first() {
-            Some(b'{') => serde_json::Deserializer::from_slice(text).deserialize_map(Members),
-            Some(b'[') => serde_json::from_slice(text).map(Self::Array),
-            Some(b'"') => serde_json::from_slice(text).map(Self::String),
-            _ => Ok(Self::Other),
-        };
-        parsed.unwrap_or(Self::Other)
-    }
-}
-
-struct Members;
-
-impl<'de> Visitor<'de> for Members {
-    type Value = Json<'de>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Json<'de>, A::Error> {
-        let mut members = Vec::new();
-        while let Some(member) = map.next_entry()? {
-            members.push(member);
-        }
-        Ok(Json::Object(members))
-    }
 }

@@ -4,11 +4,10 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
-use serde_json::value::RawValue;
 use tenure_sdk::source::Record;
 
-use super::{Condition, field, header};
-use crate::json;
+use super::{Condition, header};
+use crate::json::Document;
 
 /// A description shows this much of a header or a field.
 const VALUE_CHARS_MAX: usize = 80;
@@ -34,6 +33,7 @@ impl Unselected {
 
     /// What the record has in the places that the conditions examine.
     pub(crate) fn describe(&self, record: &Record) -> String {
+        let document = Document::of(record);
         let each = self.conditions.iter().map(|condition| match condition {
             Condition::Header(name, _) => {
                 let found = header(record, name).map(|bytes| match str::from_utf8(bytes) {
@@ -43,9 +43,9 @@ impl Unselected {
                 format!("header {name:?} is {}", shorten(found.as_deref()))
             }
             Condition::Field(path, _) => {
-                let document = record.value.as_deref().and_then(|value| json::document(value).ok());
-                let found = document.as_deref().and_then(|document| field(document, path));
-                format!("field {path:?} is {}", shorten(found.map(RawValue::get)))
+                let found = document.field(path).ok().flatten();
+                let found = found.map(|value| String::from_utf8_lossy(&value.text));
+                format!("field {path:?} is {}", shorten(found.as_deref()))
             }
         });
         each.collect::<Vec<_>>().join(", ")

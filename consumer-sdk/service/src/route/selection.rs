@@ -3,6 +3,7 @@
 //! It is a JSON array with one object for each handler. Members of different releases read it. In a loan, an unreadable
 //! description selects every record; among the event types, it protects none.
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hasher};
 
 use serde::{Deserialize, Serialize};
@@ -17,24 +18,24 @@ use crate::route::selector::{Selector, select};
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Selection(pub(super) Vec<Vec<Condition>>);
 
-#[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+/// The sets give equal conditions one text, in whatever order they were written.
+#[derive(Default, Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(deny_unknown_fields)]
 struct Handler {
     /// A name or a pattern.
     topic: String,
     /// The values are hexadecimal.
-    headers: Vec<(String, Vec<String>)>,
-    fields: Vec<(String, Vec<String>)>,
+    headers: BTreeSet<(String, BTreeSet<String>)>,
+    fields: BTreeSet<(String, BTreeSet<String>)>,
 }
 
 /// Describes handlers by their topics and conditions.
 pub(crate) fn describe<'a>(handlers: impl Iterator<Item = (&'a str, &'a [Condition])>) -> String {
-    let mut handlers = Vec::from_iter(handlers.map(|(topic, all)| Handler::new(topic, all)));
+    let handlers = BTreeSet::from_iter(handlers.map(|(topic, all)| Handler::new(topic, all)));
     if handlers.is_empty() {
         return String::new();
     }
 
-    handlers.sort();
     let text = serde_json::to_string(&handlers).expect("strings can be serialized");
     if text.len() <= SELECTION_BYTES_MAX {
         return text;
@@ -84,14 +85,16 @@ fn conditions_of(text: &str, topic: &TopicName) -> Option<Vec<Vec<Condition>>> {
 
 impl Handler {
     fn new(topic: &str, conditions: &[Condition]) -> Self {
-        let mut handler = Self { topic: topic.to_owned(), headers: Vec::new(), fields: Vec::new() };
+        let mut handler = Self { topic: topic.to_owned(), ..Self::default() };
         for condition in conditions.iter().cloned() {
             match condition {
                 Condition::Header(name, values) => {
-                    handler.headers.push((name, values.iter().map(hex::encode).collect()));
+                    handler.headers.insert((name, values.iter().map(hex::encode).collect()))
                 }
-                Condition::Field(path, values) => handler.fields.push((path, values)),
-            }
+                Condition::Field(path, values) => {
+                    handler.fields.insert((path, values.into_iter().collect()))
+                }
+            };
         }
         handler
     }
@@ -104,7 +107,8 @@ impl Handler {
         }
 
         let fields = self.fields.iter().cloned();
-        conditions.extend(fields.map(|(path, values)| Condition::Field(path, values)));
+        conditions
+            .extend(fields.map(|(path, values)| Condition::Field(path, Vec::from_iter(values))));
         Some(conditions)
     }
 }
@@ -129,6 +133,37 @@ mod tests {
         assert_eq!(parse(TEXT, "orders"), [conditions]);
         assert_eq!(parse(TEXT, "refunds"), [[]]);
         assert!(parse(TEXT, "other").is_empty());
+    }
+
+    #[test]
+    fn equal_conditions_have_one_description_in_any_order() {
+        let described = |pairs: &[(&str, &str)]| {
+            let mut conditions = Vec::new();
+            for (name, value) in pairs {
+                Condition::Field((*name).into(), vec![(*value).into()]).add_to(&mut conditions);
+                Condition::Header((*name).into(), vec![(*value).into()]).add_to(&mut conditions);
+            }
+            describe([("orders", &conditions[..])].into_iter())
+        };
+
+        let sorted = described(&[("op", "c"), ("type", "paid"), ("type", "sent")]);
+        assert_eq!(
+            described(&[("type", "sent"), ("op", "c"), ("type", "paid"), ("op", "c")]),
+            sorted
+        );
+        assert_ne!(described(&[("op", "c"), ("type", "paid")]), sorted);
+    }
+
+    /// Release 0.1.7 lists names and values as they were written.
+    #[test]
+    fn unsorted_description_has_the_same_conditions() {
+        let text =
+            |fields: &str| format!(r#"[{{"topic":"orders","headers":[],"fields":{fields}}}]"#);
+        let unsorted = text(r#"[["type",["sent","paid","sent"]],["op",["c"]]]"#);
+        let sorted = text(r#"[["op",["c"]],["type",["paid","sent"]]]"#);
+
+        assert_eq!(parse(&unsorted, "orders"), parse(&sorted, "orders"));
+        assert_eq!(parse(&unsorted, "orders")[0].len(), 2);
     }
 
     #[test]

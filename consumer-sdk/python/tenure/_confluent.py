@@ -3,15 +3,14 @@
 import struct
 import time
 import traceback
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from typing import Any
 
 from confluent_kafka.serialization import MessageField, SerializationContext, SerializationError
 
 from ._errors import Reject, causes, describe
 from ._native import Error, Message
-from ._protobuf import TypeCheck, can_check, observing
+from ._protobuf import TypeCheck, can_check, forget_type
 
 # The registry's code for "Schema not found".
 UNKNOWN_SCHEMA = 40403
@@ -32,18 +31,23 @@ def adapt(deserializer: Any) -> Callable[[bytes | None, Message[None]], Any]:
     types = TypeCheck(deserializer) if can_check(deserializer) else None
     unknown_ids = UnknownIds()
 
-    def checked(value: object, payload: bytes | None, record: Message[None]) -> Any:
-        if types:
-            types.check(value, payload, _context(record))
-        return value
-
     def decode(payload: bytes | None, record: Message[None]) -> Any:
-        with observing(), _rejecting_invalid_records(unknown_ids, payload, record):
-            return checked(deserializer(payload, _context(record)), payload, record)
+        context = _begin(record)
+        try:
+            value = deserializer(payload, context)
+            return types.checked(value, payload, context) if types else value
+        except Exception as error:
+            _raise_cause(error, _schema_id(payload, record), unknown_ids)
+            raise
 
     async def decode_async(payload: bytes | None, record: Message[None]) -> Any:
-        with observing(), _rejecting_invalid_records(unknown_ids, payload, record):
-            return checked(await deserializer(payload, _context(record)), payload, record)
+        context = _begin(record)
+        try:
+            value = await deserializer(payload, context)
+            return types.checked(value, payload, context) if types else value
+        except Exception as error:
+            _raise_cause(error, _schema_id(payload, record), unknown_ids)
+            raise
 
     # Their `__call__` is a plain function that returns a coroutine.
     is_async = any(kind.__name__ == "AsyncBaseDeserializer" for kind in type(deserializer).__mro__)
@@ -68,40 +72,30 @@ class UnknownIds:
         self._since.pop(schema_id, None)
 
 
-def _context(record: Message[None]) -> SerializationContext:
+def _begin(record: Message[None]) -> SerializationContext:
+    forget_type()
     headers: Any = record.headers
     return SerializationContext(record.topic, MessageField.VALUE, headers)
 
 
-@contextmanager
-def _rejecting_invalid_records(
-    unknown_ids: UnknownIds, payload: bytes | None, record: Message[None]
-) -> Iterator[None]:
-    try:
-        yield
-    except Exception as error:
-        schema_id = _schema_id(payload, record)
-        cause = describe(error, None)
-
-        # The same code for a schema's reference, or for a subject, is not about the record's ID.
-        is_unknown = getattr(error, "error_code", None) == UNKNOWN_SCHEMA
-        if is_unknown and _has_passed(error, "get_schema"):
-            if unknown_ids.note(schema_id) < UNKNOWN_SECONDS_MAX:
-                raise
-            raise Reject(f"cannot deserialize: {cause}") from error
-
+def _raise_cause(error: Exception, schema_id: bytes, unknown_ids: UnknownIds) -> None:
+    """Raises `Reject` if the record is at fault, and `Error` for a failure with a known remedy."""
+    # The same code for a schema's reference, or for a subject, is not about the record's ID.
+    if getattr(error, "error_code", None) == UNKNOWN_SCHEMA and _has_passed(error, "get_schema"):
+        is_invalid = unknown_ids.note(schema_id) >= UNKNOWN_SECONDS_MAX
+    else:
         # The time of an outage does not show that an ID stays unknown.
         unknown_ids.forget(schema_id)
-        if _is_fault_of_record(error):
-            raise Reject(f"cannot deserialize: {cause}") from error
+        is_invalid = _is_fault_of_record(error)
 
-        if _has_passed(error, "_str_to_proto"):
-            raise Error(
-                "the registry returns a Protobuf schema as text, which confluent-kafka cannot "
-                "read: upgrade it to Confluent Platform 7.8 and restart the service, or remove "
-                "schema_registry_client= from the deserializer"
-            ) from error
-        raise
+    if is_invalid:
+        raise Reject(f"cannot deserialize: {describe(error, None)}") from error
+    if _has_passed(error, "_str_to_proto"):
+        raise Error(
+            "the registry returns a Protobuf schema as text, which confluent-kafka cannot "
+            "read: upgrade it to Confluent Platform 7.8 and restart the service, or remove "
+            "schema_registry_client= from the deserializer"
+        ) from error
 
 
 def _schema_id(payload: bytes | None, record: Message[None]) -> bytes:

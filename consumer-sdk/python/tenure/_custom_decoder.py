@@ -3,6 +3,7 @@
 import inspect
 import sys
 from collections.abc import Callable
+from time import monotonic
 from typing import Any
 
 from ._native import Message
@@ -11,11 +12,15 @@ from ._step import Step
 
 Decoder = Callable[[bytes | None], Any] | Callable[[bytes | None, Message[None]], Any]
 
+# A call that takes this many seconds may have queried a server, such as a schema registry.
+SLOW_SECONDS = 0.001
+
 
 def custom_decoder(decoder: Callable[..., Any]) -> Step:
     """Returns a step from an undecoded message to its retained value.
 
-    A decoder may call a schema registry, which a repeated attempt must not do in its transaction.
+    A repeated attempt decodes again, because a copy of every value would cost more than decoding.
+    Only the value of a slow call is copied, so that no transaction waits for that call.
     """
     serialization = sys.modules.get("confluent_kafka.serialization")
     if serialization and isinstance(decoder, serialization.Deserializer):
@@ -30,13 +35,16 @@ def custom_decoder(decoder: Callable[..., Any]) -> Step:
         raise TypeError("a decoder must take (payload) or (payload, record)")
 
     def decode(record: Message[None]) -> Retained:
+        started = monotonic()
         value = decoder(*(record.payload, record)[:argument_count])
         if inspect.iscoroutine(value):
             value.close()
             raise TypeError(f"{given.name} returned a coroutine: define it with `async def`")
-        return Retained(value)
+        return Retained(value, monotonic() - started >= SLOW_SECONDS)
 
     async def decode_async(record: Message[None]) -> Retained:
-        return Retained(await decoder(*(record.payload, record)[:argument_count]))
+        started = monotonic()
+        value = await decoder(*(record.payload, record)[:argument_count])
+        return Retained(value, monotonic() - started >= SLOW_SECONDS)
 
     return Step(decode_async if given.is_async else decode)

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from contextvars import ContextVar
 from fnmatch import fnmatch
 from functools import cache
@@ -13,8 +13,8 @@ from ._errors import Reject
 from ._log import logger
 from ._native import Error
 
-# The message types that the deserializer has looked up for a record. The first is the writer's.
-_looked_up: ContextVar[list[Any] | None] = ContextVar("tenure_protobuf_types", default=None)
+# The first message type that the deserializer has looked up for a record, which is the writer's.
+_writer_type: ContextVar[Any] = ContextVar("tenure_protobuf_type", default=None)
 
 
 def can_check(deserializer: Any) -> bool:
@@ -30,14 +30,9 @@ def can_check(deserializer: Any) -> bool:
     return False
 
 
-@contextmanager
-def observing() -> Iterator[None]:
-    """Surrounds the call of a deserializer and the check of its result."""
-    token = _looked_up.set([])
-    try:
-        yield
-    finally:
-        _looked_up.reset(token)
+def forget_type() -> None:
+    """Precedes each call of a deserializer."""
+    _writer_type.set(None)
 
 
 class TypeCheck:
@@ -46,25 +41,27 @@ class TypeCheck:
     def __init__(self, deserializer: Any) -> None:
         self._deserializer = deserializer
         self._reader = deserializer._msg_class.DESCRIPTOR
+        self._new_schema_id = import_module("confluent_kafka.schema_registry.serde").SchemaId
 
         # A second query of the registry would need the subject that the deserializer has derived.
         if deserializer._registry is not None and not isinstance(deserializer, _Observed):
             deserializer.__class__ = _observed_class(deserializer.__class__)
 
-    def check(self, value: object, payload: bytes | None, context: object) -> None:
-        """Raises `Reject` if `value` was parsed from a record of another type."""
+    def checked(self, value: object, payload: bytes | None, context: object) -> object:
+        """Returns `value`, or raises `Reject` if it was parsed from a record of another type."""
         # A tombstone, or the result of a migration rule or of a subclass.
         if not isinstance(value, self._deserializer._msg_class):
-            return
+            return value
 
         if self._deserializer._registry is None:
             self._check_index(payload, context)
-        elif (found := _looked_up.get()) and is_other_type(found[0], self._reader):
-            raise Reject(f"the record is a {found[0].full_name}, not a {self._reader.full_name}")
+        elif (writer := _writer_type.get()) and is_other_type(writer, self._reader):
+            raise Reject(f"the record is a {writer.full_name}, not a {self._reader.full_name}")
+        return value
 
     def _check_index(self, payload: bytes | None, context: object) -> None:
         """Without a registry, only the reader's file can give the record's index a meaning."""
-        schema_id = import_module("confluent_kafka.schema_registry.serde").SchemaId("PROTOBUF")
+        schema_id = self._new_schema_id("PROTOBUF")
         body = self._deserializer._schema_id_deserializer(payload, context, schema_id).read()
         other = _types_by_index(self._reader.file).get(tuple(schema_id.message_indexes or ()))
         if (
@@ -150,8 +147,8 @@ def _observed_class(base: Any) -> type:
             raise Error("the Protobuf schema that the registry has returned has no message")
 
         descriptor = base._get_message_desc(self, pool, file, index)
-        if (found := _looked_up.get()) is not None:
-            found.append(descriptor)
+        if _writer_type.get() is None:
+            _writer_type.set(descriptor)
         return descriptor
 
     return type(base.__name__, (base, _Observed), {"__slots__": (), "_get_message_desc": look_up})

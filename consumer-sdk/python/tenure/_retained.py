@@ -15,9 +15,9 @@ class Retained:
 
     __slots__ = "_snapshot", "_unused"
 
-    def __init__(self, value: object) -> None:
+    def __init__(self, value: object, has_copies: bool = True) -> None:
         self._unused = [value]
-        self._snapshot = Snapshot(value)
+        self._snapshot = Snapshot(value) if has_copies else None
 
     def take(self) -> Any:
         try:
@@ -26,12 +26,12 @@ class Retained:
             return self.copy()
 
     def copy(self) -> Any:
-        return self._snapshot.restore()
+        return self._snapshot.restore() if self._snapshot else USED
 
     @property
     def problem(self) -> Exception | None:
         """Why the last copy failed."""
-        return self._snapshot.problem
+        return self._snapshot.problem if self._snapshot else None
 
 
 class Snapshot:

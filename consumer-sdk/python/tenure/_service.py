@@ -206,10 +206,11 @@ class Service:
         A step may be async, and `concurrency` is 1 to 10,000. The handler does not see a step's
         changes to `message.value`.
 
-        Each attempt gets an unused `message.value` and `message.before`, which are copied with
-        `pickle`. If that fails, the decoder or the step runs again, inside the transaction. Each
-        call starts with the context variables that were set when the service started. On
-        PostgreSQL, `tx` raises an error in a task or thread that uses it after the call.
+        Each attempt gets an unused `message.value` and `message.before`. The result of a step, and
+        that of a decoder's call that took a millisecond or more, is copied with `pickle`. Without
+        such a copy, the decoder or the step runs again, inside the transaction. Each call starts
+        with the context variables that were set when the service started. On PostgreSQL, `tx`
+        raises an error in a task or thread that uses it after the call.
 
         An async handler is cancelled at its deadline, and when its partition is lost. In a shared
         transaction, an `on` handler is also cancelled after 2 s, or when another transaction of its

@@ -11,12 +11,12 @@ import time
 import psycopg
 import pytest
 from sqlalchemy.orm import Session
-from tenure import Error, Message, Reject, Service
+from tenure import Error, Message, Reject, Service, _custom_decoder
 from tenure.testing import Drill
 
 import stacks
 from stacks import BILLS, SCHEMA, Bill, consuming
-from world import DEFAULT_PAUSES, LONG_PAUSES, Topic, running
+from world import DEFAULT_PAUSES, LONG_PAUSES, Database, Topic, running
 
 # One batch, which the rejection of record 6 splits.
 NUMBERS = range(8)
@@ -112,7 +112,26 @@ def test_value_that_the_step_and_the_handler_mutate_is_unused_in_each_attempt(db
     assert db.column(BILLS) == ACCEPTED
 
 
-def test_slow_or_failing_decoder_runs_outside_the_transaction_and_once_per_record(db, caplog):
+def test_value_of_a_fast_decoder_is_decoded_again_and_never_copied(
+    db: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    copied: list[list[int]] = []
+
+    class Numbers(list[int]):
+        def __reduce__(self) -> tuple[type, tuple[list[int]]]:
+            copied.append(self)
+            return list, (list(self),)
+
+    def store(order: Message[Numbers], tx: psycopg.Connection) -> None:
+        validate(order)
+        tx.execute("INSERT INTO bills VALUES (%s)", [order.value.pop()])
+
+    monkeypatch.setattr(_custom_decoder, "monotonic", lambda: 0.0)
+    consume(db, store, decoder=lambda payload: Numbers([int(payload)]))
+    assert (db.column(BILLS), copied) == (ACCEPTED, [])
+
+
+def test_slow_or_failing_decoder_runs_outside_the_transaction(db, caplog):
     decoded, troubles = [], iter(["outage", "delay"])
 
     def decode(payload):
@@ -131,7 +150,7 @@ def test_slow_or_failing_decoder_runs_outside_the_transaction_and_once_per_recor
 
     consume(db, store, pauses=DEFAULT_PAUSES, decoder=decode)
     assert db.column(BILLS) == ACCEPTED
-    assert decoded == list(NUMBERS)
+    assert decoded.count(3) == 1
     assert "the decoder failed at offset 3: ConnectionError" in caplog.text
     assert "handler" not in caplog.text
 

@@ -51,7 +51,7 @@ pub struct Call {
     pub lane: u64,
     /// What to do.
     pub command: Command,
-    /// `None` unless the lane has a PostgreSQL transaction of handlers.
+    /// `None` unless the lane has a transaction of handlers.
     pub(crate) open: Option<Arc<Open>>,
     /// `None` for a command that concerns no transaction.
     pub(crate) callbacks: Option<Arc<ForeignCallbacks>>,

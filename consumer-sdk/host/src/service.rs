@@ -205,7 +205,7 @@ impl Plan {
             }
             (Store::Sqlite, task) => {
                 let sink = Sqlite::new(context, &self.settings);
-                let call: Caller<sqlite::Tx> = |tx, _, command| Box::pin(tx.0.call(command));
+                let call: Caller<sqlite::Tx> = |tx, _, command| Box::pin(tx.call(command));
                 Box::pin(on_database(self.service(sink, call, context), task, context)).await
             }
             (Store::Coordinator, Task::Run) => {

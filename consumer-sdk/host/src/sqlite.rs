@@ -15,7 +15,7 @@ use tenure::sdk::sink::{
 use tenure::{Settings, Transaction};
 use tenure_sink_sqlite::{SqliteSettings, sql};
 
-use crate::call::{Command, Failure};
+use crate::call::{Command, Failure, Reply};
 use crate::host::Context;
 use crate::lanes::{Lane, Lanes};
 
@@ -87,20 +87,22 @@ impl FenceStore for Sqlite {
             grant,
             &[row.epoch.get(), row.sequence, next.get()].map(|number| number.to_string()),
         );
-        if tx
-            .sql(Command::Execute(format!("{update}; SELECT 1 WHERE changes() = 1")))
-            .await?
-            .is_empty()
-        {
-            return Err(SinkError::Misconfigured(
-                "the handler or a trigger changed the fence row".into(),
-            ));
-        }
 
+        // Unless the update has changed the row, the offset is null, and the failure prevents the commit.
+        let offset = format!("CASE changes() WHEN 1 THEN {next} END");
         let leader_epoch =
             grant.leader_epoch(next).map_or("NULL".into(), |epoch| epoch.to_string());
-        let store = bind(sql::STORE_LEADER_EPOCH, grant, &[next.to_string(), leader_epoch]);
-        tx.sql(Command::Commit(store, Arc::default())).await.map(drop).map_err(SinkError::in_doubt)
+        let store = bind(sql::STORE_LEADER_EPOCH, grant, &[offset, leader_epoch]);
+
+        match tx.call(Command::Commit(format!("{update}; {store}"), Arc::default())).await {
+            Ok(_) => Ok(()),
+            Err(failure) if failure.message.contains("tenure_fence_leader_epoch.next_offset") => {
+                Err(SinkError::Misconfigured(
+                    "the handler or a trigger changed the fence row".into(),
+                ))
+            }
+            Err(failure) => Err(SinkError::from(failure).in_doubt()),
+        }
     }
 }
 
@@ -153,11 +155,16 @@ impl Home for Sqlite {
     }
 }
 
-pub(crate) struct Tx(pub(crate) Lane);
+pub(crate) struct Tx(Lane);
 
 impl Tx {
+    /// Within a transaction, the lane continues with its next command without waking another thread.
+    pub(crate) async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
+        self.0.call_within(Some(Arc::default()), command).await
+    }
+
     async fn sql(&mut self, command: Command) -> Result<Rows, SinkError> {
-        Ok(self.0.call(command).await?.rows)
+        Ok(self.call(command).await?.rows)
     }
 }
 

@@ -7,6 +7,7 @@ import threading
 import time
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 
 import psycopg
 import pydantic
@@ -283,6 +284,16 @@ def test_sqlite_handler_cannot_end_its_transaction(tmp_path, end):
         end(tx)
 
     with pytest.raises(AssertionError, match="must not end its transaction"):
+        drill(f"sqlite:{tmp_path}/db", 1).run(service_of(handler))
+    assert sqlite3.connect(tmp_path / "db").execute(BILLS).fetchall() == []
+
+
+def test_sqlite_handler_that_changes_the_fence_commits_nothing(tmp_path: Path) -> None:
+    def handler(_: Message[int], tx: sqlite3.Connection) -> None:
+        tx.execute("INSERT INTO bills VALUES (1)")
+        tx.execute("UPDATE tenure_fence SET sequence = sequence + 1")
+
+    with pytest.raises(AssertionError, match="changed the fence row"):
         drill(f"sqlite:{tmp_path}/db", 1).run(service_of(handler))
     assert sqlite3.connect(tmp_path / "db").execute(BILLS).fetchall() == []
 

@@ -118,8 +118,11 @@ final class ExactValues {
 
   /** A driver would store an unpaired surrogate as a question mark. */
   static String text(String literal) {
-    if (literal.codePoints().anyMatch(each -> Character.getType(each) == Character.SURROGATE)) {
-      throw new IllegalArgumentException("has a hex escape that is half of a character");
+    for (int at = 0; at < literal.length(); at += Character.charCount(literal.codePointAt(at))) {
+      int each = literal.codePointAt(at);
+      if (each >= Character.MIN_SURROGATE && each <= Character.MAX_SURROGATE) {
+        throw new IllegalArgumentException("has a hex escape that is half of a character");
+      }
     }
     return literal;
   }

@@ -21,7 +21,7 @@ public interface Decoder<T extends @Nullable Object> {
    * Decodes a record.
    *
    * @throws Exception {@link Reject} for invalid data. Other exceptions are retried, because they
-   *     may be outages.
+   *     may be outages, until Confluent's registry has not known a schema ID for a minute.
    */
   T decode(RawRecord record) throws Exception;
 

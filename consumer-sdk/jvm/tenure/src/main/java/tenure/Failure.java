@@ -211,7 +211,7 @@ record Failure(
   }
 
   /** Returns an exception and those that led to it or followed it. */
-  private static List<Throwable> causes(Throwable thrown) {
+  static List<Throwable> causes(Throwable thrown) {
     Set<Throwable> seen = Collections.newSetFromMap(new IdentityHashMap<>());
     List<Throwable> found = new ArrayList<>(List.of(thrown));
     seen.add(thrown);

@@ -12,8 +12,8 @@ import org.jspecify.annotations.Nullable;
  * Decodes with a {@code Deserializer} of Kafka's Java client, which must be on the class path.
  *
  * <p>Its exceptions are retried: a {@code SerializationException} can mean that a schema registry
- * is down. To make dead letters of invalid data, call this decoder from one that throws {@link
- * Reject}.
+ * is down. Only a schema ID that Confluent's registry has not known for a minute makes a dead
+ * letter. For other invalid data, call this decoder from one that throws {@link Reject}.
  *
  * @param <T> the value
  */

@@ -8,6 +8,8 @@ import org.jspecify.annotations.Nullable;
  * match.
  */
 record Route(Topic<?> topic, boolean takesBatches, BatchHandler<@Nullable Object> handler) {
+  private static final UnknownSchemas UNKNOWN_SCHEMAS = new UnknownSchemas();
+
   @SuppressWarnings("unchecked")
   static <T extends @Nullable Object> Route of(
       Topic<T> topic, boolean takesBatches, BatchHandler<T> handler) {
@@ -25,7 +27,12 @@ record Route(Topic<?> topic, boolean takesBatches, BatchHandler<@Nullable Object
   }
 
   @Nullable Object decode(Call.Entry entry) throws Exception {
-    return topic.decoder.decode(entry.record());
+    try {
+      return topic.decoder.decode(entry.record());
+    } catch (Exception error) {
+      UNKNOWN_SCHEMAS.rejectIfExpired(error, entry.record(), System.nanoTime());
+      throw error;
+    }
   }
 
   /** The step gets a value of its own, so that it cannot change the handler's. */

@@ -81,7 +81,7 @@ pub(super) enum Calls {
     Batch,
     /// Single records share a transaction, and wait for each statement.
     Shared,
-    /// The same with `queue`. The loop pipelines its statements.
+    /// The same with `queue`. The loop pipelines its statements, unless rows are shared.
     Queued,
 }
 

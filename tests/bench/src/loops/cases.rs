@@ -27,6 +27,14 @@ const SINGLE: Setup = Setup {
     warm_up: Duration::from_millis(500),
     sample: Duration::from_secs(1),
 };
+
+/// What a client reads and decodes ahead grows with the partitions, and would distort a short sample.
+const MANY: Setup = Setup {
+    partitions: 200,
+    warm_up: Duration::from_secs(1),
+    sample: Duration::from_secs(3),
+    ..SINGLE
+};
 const POSTGRES: Setup = Setup { driver: Some(Driver::Postgres), size: Size::Small, ..SINGLE };
 const PARALLEL: Setup = Setup { is_parallel: true, partitions: 12, ..POSTGRES };
 
@@ -104,7 +112,7 @@ fn single_records(cases: &mut Cases) {
     let small = [(Rust, NONE), (Python, SMALL_CPU), (Spring, SMALL_CPU)];
     cases.add("single-json", SINGLE, &large);
     cases.add("single-json", SINGLE, &[(Java, NONE)]);
-    cases.add("single-200", Setup { partitions: 200, ..SINGLE }, &large);
+    cases.add("single-200", MANY, &large);
     cases.add("single-raw", Setup { decoder: Decoder::Raw, ..SINGLE }, &small);
     cases.add("single-small", Setup { size: Size::Small, ..SINGLE }, &small);
 
@@ -131,7 +139,7 @@ fn batches(cases: &mut Cases) {
     let python = [(Python, BATCH_CPU)];
 
     cases.add("batch-json", batch, &languages);
-    cases.add("batch-200", Setup { partitions: 200, ..batch }, &python);
+    cases.add("batch-200", Setup { calls: Calls::Batch, ..MANY }, &python);
     cases.add("batch-small", Setup { size: Size::Small, ..batch }, &languages[..2]);
     cases.add("batch-decimal", Setup { decoder: Decoder::Decimal, ..batch }, &python);
     cases.add("batch-protobuf", Setup { decoder: Decoder::Protobuf, ..batch }, &python);
@@ -224,9 +232,9 @@ fn shared_transactions(cases: &mut Cases) {
     cases.add("shared-network-queue", remote(queue), &[(Rust, &near(2.22)), (Python, &near(0.66))]);
     cases.add("shared-network-1200", many, &[(Rust, &near(1.88)), (Python, &near(0.48))]);
 
-    let memory = [("memory_mib_ratio", AtMost(2.0))];
-    cases.add("shared-loopback-execute", execute, &[(Rust, &memory)]);
-    cases.add("shared-loopback-queue", queue, &[(Rust, &memory)]);
+    let memory = ("memory_mib_ratio", AtMost(2.0));
+    cases.add("shared-loopback-execute", execute, &[(Rust, &[near(1.22)[0], memory])]);
+    cases.add("shared-loopback-queue", queue, &[(Rust, &[memory])]);
 
     let sample = Duration::from_secs(2);
     let steady = Setup { load: Load::Trickle(300), partitions: 2, sample, ..execute };
@@ -238,7 +246,11 @@ fn shared_transactions(cases: &mut Cases) {
     let half: &[Limit] = &[("per_s_ratio", AtLeast(0.5))];
     cases.add("shared-rows-execute", same_rows, &[(Rust, half)]);
     cases.add("shared-rows-processes", Setup { processes: 2, ..same_rows }, &[(Rust, half)]);
-    cases.add("shared-rows-queue", Setup { calls: Calls::Queued, ..same_rows }, &[(Rust, NONE)]);
+    cases.add(
+        "shared-rows-queue",
+        Setup { calls: Calls::Queued, ..same_rows },
+        &[(Rust, &near(0.93))],
+    );
 }
 
 fn consumers(cases: &mut Cases) {

@@ -115,7 +115,8 @@ async fn commit_each_poll(
         count(rows.len());
 
         let tx = client.transaction().await?;
-        if job.setup.calls == Calls::Queued {
+        // All rows `shared-rows` have the same peer.
+        if job.setup.calls == Calls::Queued && !job.setup.shares_rows {
             let writes = Vec::from_iter(rows.iter().map(|row| tx.execute(&upsert, row)));
             try_join_all(writes).await?;
         } else {

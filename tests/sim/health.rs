@@ -308,3 +308,97 @@ fn expensive_partition_and_slow_database_drain_nobody() {
         });
     }
 }
+
+/// Members that run one call at a time.
+mod turns {
+    use super::*;
+
+    /// Checks each seed of a busy group, in which no member without a fault is drained.
+    #[track_caller]
+    fn play(kind: Kind, seconds: u64, adjust: fn(Script) -> Script, holds: fn(&Facts) -> bool) {
+        for seed in seeds(20) {
+            let script = Script::busy(kind, Twist::Nothing, seed, seconds);
+            check(adjust(Script { takes_turns: true, ..script }), |facts| {
+                !facts.blames_innocent && holds(facts)
+            });
+        }
+    }
+
+    fn as_drawn(script: Script) -> Script {
+        script
+    }
+
+    fn has_problem(facts: &Facts, problem: &str) -> bool {
+        facts.diagnoses.iter().any(|each| each.problem == problem)
+    }
+
+    #[test]
+    fn waiting_partitions_leave_a_suspect_call_once_and_return_after_it() {
+        let has_left = |facts: &Facts| facts.move_count == 2 && facts.shares.contains(&1);
+        play(Kind::LongCall, 18, as_drawn, has_left);
+        play(Kind::LongCall, 95, as_drawn, |facts| {
+            facts.move_count == 2 && facts.stalled_count == 1 && has_problem(facts, "slow-handler")
+        });
+        play(Kind::LongCall, 130, as_drawn, |facts| {
+            facts.shares == [3, 3, 3]
+                && facts.move_count == 4
+                && facts.stalled_count == 0
+                && facts.findings.is_empty()
+        });
+    }
+
+    #[test]
+    fn waiting_partitions_stay_if_no_member_can_take_them() {
+        let alone = |script| Script { member_count: 1, victim: 0, ..script };
+        play(Kind::LongCall, 130, alone, |facts| {
+            says(facts, "of t1/0 in ")
+                && says(facts, "2 partitions wait for their turn behind it")
+                && !has_problem(facts, "stalled")
+                && facts.stalled_count == 0
+        });
+    }
+
+    #[test]
+    fn unit_of_the_call_stays_whole() {
+        let joined = |script| Script { twist: Twist::CoPartitioned, ..script };
+        play(Kind::LongCall, 95, joined, |facts| facts.move_count >= 4 && facts.stalled_count <= 4);
+    }
+
+    #[test]
+    fn record_that_hangs_on_every_member_stops_only_its_partition() {
+        for seconds in [500, 900] {
+            play(Kind::HangingRecord, seconds, as_drawn, |facts| facts.stalled_count == 1);
+        }
+    }
+
+    #[test]
+    fn slow_outage_does_not_keep_partitions_moving() {
+        play(Kind::SlowOutage, 400, as_drawn, |facts| {
+            facts.move_count <= 12 && facts.shares == [3, 3, 3] && facts.findings.is_empty()
+        });
+    }
+
+    #[test]
+    fn settled_member_that_hangs_is_drained() {
+        play(Kind::HangingHost, 450, as_drawn, |facts| facts.verdict_count == 1);
+    }
+
+    #[test]
+    fn slow_host_is_drained() {
+        let relaxed = |script| Script { period_ms: 3_000, ..script };
+        play(Kind::SlowHost, 260, relaxed, |facts| facts.verdict_count > 0);
+    }
+
+    #[test]
+    fn long_queue_of_ordinary_calls_is_lag_and_no_stall() {
+        // A round takes about 45 s, and several minutes while the database is slow.
+        let alone = |script| Script { member_count: 1, victim: 0, share: 130, ..script };
+        play(Kind::SlowDatabase, 150, alone, |facts| {
+            says(facts, "its partitions wait for their turn")
+                && says(facts, "TENURE_ONE_AT_A_TIME=off")
+                && !["stalled", "no-progress", "slow-handler"]
+                    .iter()
+                    .any(|one| has_problem(facts, one))
+        });
+    }
+}

@@ -248,3 +248,55 @@ mod rules {
         at_most(100, "lost a trial", &runs, |facts| has(facts, is_lost));
     }
 }
+
+/// Members that run one call at a time.
+mod turns {
+    use super::*;
+
+    fn taking_turns(script: &mut Script, _: &mut Rollout) {
+        script.takes_turns = true;
+    }
+
+    fn is_cut(facts: &Facts) -> bool {
+        facts.findings.iter().any(|(.., finding)| *finding == Finding::Hung)
+    }
+
+    #[test]
+    fn failing_and_hanging_releases_halt() {
+        let runs = play(&[Release::Fails, Release::Hangs], 200, taking_turns);
+        at_most(50, "completed", &runs, |facts| !facts.is_late);
+        at_most(5, "late rollbacks", &runs, |facts| facts.is_remedy_late);
+    }
+
+    #[test]
+    fn hanging_release_is_drained_during_its_first_call() {
+        let runs = play(&[Release::Hangs], 40, |script, rollout| {
+            *script =
+                Script { twist: Twist::Nothing, member_count: 2, takes_turns: true, ..*script };
+            *rollout = Rollout { noise: Noise::Calm, affected: 1_000, ..*rollout };
+        });
+
+        // The first pod starts after 165 s.
+        let is_early = |(at_ms, _, one): &(u64, _, Finding)| {
+            matches!(one, Finding::Drained(_)) && *at_ms < 240_000
+        };
+        at_most(50, "not drained", &runs, |facts| !facts.findings.iter().any(is_early));
+        at_most(50, "stopped an old pod", &runs, |facts| facts.old_stopped_count > 0);
+    }
+
+    #[test]
+    fn good_releases_and_fixes_complete() {
+        let runs = play(&[Release::Good, Release::FixesHang], 200, taking_turns);
+        at_most(10, "late", &runs, |facts| facts.is_late);
+    }
+
+    #[test]
+    fn long_calls_are_not_cut() {
+        let runs = play(&[Release::Good], 40, |script, rollout| {
+            script.takes_turns = true;
+            rollout.noise = Noise::HeavyTail;
+        });
+        at_most(0, "cut", &runs, is_cut);
+        at_most(50, "late", &runs, |facts| facts.is_late);
+    }
+}

@@ -101,6 +101,11 @@ fn follow_concerns(input: &mut Input, group: &Group, judgement: &Judgement) {
             withhold(input, group, &name, &topics);
         }
 
+        let blocked = judgement.blocked.iter().filter(|(_, owner)| **owner == name);
+        for (&partition, _) in blocked.filter(|(at, _)| is_of(group, **at, &topics)) {
+            input.avoid.entry(partition).or_default().insert(name.clone());
+        }
+
         // What the substitutes have no room for would go to a member that ignores loans.
         let has_outsider = || group.members.values().any(|member| member.standing.is_none());
         if loses == Loses::Lent && !has_room && has_outsider() {

@@ -94,6 +94,8 @@ pub struct Judgement {
     pub concerns: Concerns,
     /// Partitions that fail at a record. Only a trial moves them away from a running owner.
     pub failing: BTreeSet<Partition>,
+    /// Partitions that wait for their turn behind a suspect call and should move, each with its owner.
+    pub blocked: BTreeMap<Partition, MemberId>,
     /// Members with a backlog.
     pub behind: BTreeSet<MemberId>,
     /// The selections of which the owner of a partition needs one.

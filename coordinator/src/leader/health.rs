@@ -16,6 +16,7 @@ mod pace;
 mod score;
 mod stalls;
 mod trials;
+mod turn;
 mod verdicts;
 
 use std::collections::BTreeMap;
@@ -59,13 +60,15 @@ impl GroupHealth {
             return false;
         }
 
-        let Judgement { concerns, failing, needs, .. } = self.evidence.judgement(group, now);
+        let Judgement { concerns, failing, needs, blocked, .. } =
+            self.evidence.judgement(group, now);
         let planned = &self.planned.concerns;
         let has_changed = planned.iter().any(|(member, then)| concerns.get(member) != Some(then));
         let mut new = concerns.iter().filter(|(member, _)| !planned.contains_key(*member));
         self.is_stale
             || has_changed
             || self.planned.needs != needs
+            || blocked.iter().any(|(at, owner)| self.planned.blocked.get(at) != Some(owner))
             || !self.planned.failing.is_subset(&failing)
             || new.any(|(member, concern)| affects_target(group, member, *concern))
     }

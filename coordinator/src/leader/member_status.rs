@@ -93,6 +93,8 @@ pub enum Hindrance {
         selections: BTreeSet<SelectionId>,
         conditions: String,
     },
+    /// The owner runs one call at a time.
+    WaitsForTurn,
 }
 
 impl Held {
@@ -109,6 +111,11 @@ impl Held {
     /// The end of the partition, unless the owner has lost its source since it learned that.
     pub fn current_end(&self) -> Option<u64> {
         self.end_offset.filter(|_| self.fault != Some(Fault::Source))
+    }
+
+    /// Whether it waits for other calls of its owner.
+    pub fn waits_for_turn(&self) -> bool {
+        self.hindrance.as_deref() == Some(&Hindrance::WaitsForTurn)
     }
 
     /// Whether it should advance, and its position has not changed for `bound_ms`.
@@ -222,6 +229,11 @@ pub struct RefusedTarget {
 }
 
 impl MemberStatus {
+    /// Whether it runs one call at a time.
+    pub fn takes_turns(&self) -> bool {
+        self.work.as_ref().is_some_and(|work| work.turn_limits_rate.is_some())
+    }
+
     /// Its last error, or else the reason of a setback. Empty if it has reported none.
     pub fn last_trouble(&self) -> &str {
         let work = self.work.as_deref();

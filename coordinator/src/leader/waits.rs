@@ -15,6 +15,9 @@ use tenure_model::{Partition, TopicId};
 /// A member reports a lack of progress only after this time.
 pub const STILL_REPORTED_MS: u64 = 5_000;
 
+/// The shortest time without progress that is a problem. With a heartbeat's delay, it is reported within 30 s.
+pub const NO_PROGRESS_MS_MIN: u64 = 20_000;
+
 /// A new owner looks active until it has reported otherwise, which takes the time above and a heartbeat.
 const ACTIVE_PROVES_MS: u64 = STILL_REPORTED_MS + 7_000;
 

@@ -292,6 +292,9 @@ fn hindrance(
         let reason = text(field, &held.unavailable, ERROR_TEXT_BYTES_MAX)?;
         return Ok(Some(Hindrance::Unavailable { reason }));
     }
+    if held.waits_for_turn {
+        return Ok(Some(Hindrance::WaitsForTurn));
+    }
     let from = held.open_transaction.map(|from| next_offset(field, from)).transpose()?;
     Ok(from.map(|from| Hindrance::OpenTransaction { from }))
 }

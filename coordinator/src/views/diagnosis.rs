@@ -73,6 +73,11 @@ impl Diagnosis {
         self.problem >= Problem::LeasesBeforeRestore
     }
 
+    /// Whether the diagnosis of another partition reports its cause.
+    pub(super) fn is_consequence(&self) -> bool {
+        self.problem == Problem::TurnAwaited
+    }
+
     /// 0 for the most severe problem.
     pub(super) const fn severity(&self) -> u64 {
         self.problem as u64

@@ -90,7 +90,8 @@ pub(crate) fn query_group(
         }
         let diagnosis = known.of_partition(*partition, found);
         let info = describe_partition(known, *partition, found, diagnosis.as_ref());
-        if !query.only_problems || diagnosis.is_some() || info.error.is_none() {
+        let has_problem = diagnosis.as_ref().is_some_and(|found| !found.is_consequence());
+        if !query.only_problems || has_problem || info.error.is_none() {
             partitions.push(v1::PartitionInfo {
                 lag: lag::of_partition(id, group, *partition, found, heard),
                 ..info

@@ -9,7 +9,7 @@ use tenure_proto::v1;
 use super::heard::{Heard, committed, is_reading};
 use super::lag::{Lags, has_records};
 use crate::leader::member_status::{Held, Hindrance, MemberStatus};
-use crate::leader::waits::{Evidence, STILL_REPORTED_MS, Sample};
+use crate::leader::waits::{Evidence, NO_PROGRESS_MS_MIN, STILL_REPORTED_MS, Sample};
 
 pub(crate) struct GroupProgress {
     pub(crate) lag: Option<v1::Lag>,
@@ -85,6 +85,12 @@ pub(super) fn evidence(
     // Without a committed offset, the lag omits the records that a stuck handler holds.
     let is_exact = held.is_none() || for_ms < STILL_REPORTED_MS || committed(found, held).is_some();
     if is_exact && lag.is_some_and(|lag| lag.records == 0) {
+        return Evidence::NothingWaits;
+    }
+
+    // Its turn is minutes away behind many calls of 10 s, each of which ends with a commit.
+    let is_queued = held.is_some_and(|held| held.waits_for_turn() && held.fault.is_none());
+    if is_queued && found.failed_acquires.is_none() && for_ms < NO_PROGRESS_MS_MIN {
         return Evidence::NothingWaits;
     }
 

@@ -50,6 +50,15 @@ pub(super) fn find(
     calls
 }
 
+/// The number of distinct calls that are overdue.
+pub(super) fn overdue_count(calls: &SuspectCalls, status: &MemberStatus) -> usize {
+    let count = calls.values().filter(|call| call.is_overdue).count();
+
+    // The call of a batch handler is reported for each of its partitions. `before` steps take no turn.
+    let is_in_handler = status.work.as_ref().is_some_and(|work| !work.slow_calls.is_empty());
+    if status.takes_turns() && is_in_handler { count.min(1) } else { count }
+}
+
 /// The duration and the number of records of the partition's call.
 fn in_handler(work: &v1::WorkReport, held: &Held, group: &Group) -> Option<(u64, u32)> {
     let Partition { topic_id, index } = held.partition;
@@ -60,6 +69,7 @@ fn in_handler(work: &v1::WorkReport, held: &Held, group: &Group) -> Option<(u64,
 }
 
 /// Members report decoders and `before` steps only by batch, which takes long also while its records commit.
+/// A partition that waits for its turn has a hindrance, and so has no call.
 fn before_handler(work: &v1::WorkReport, held: &Held, idle_ms: u64) -> Option<(u64, u32)> {
     let batches = work.slow_batches.filter(|all| all.preparing > 0 && all.handling == 0)?;
     let is_busy = held.position > held.progress() && held.hindrance.is_none();

@@ -16,6 +16,7 @@ use super::gate::{self, Tally};
 use super::pace::{self, Pace};
 use super::score::{Past, Score};
 use super::stalls::{Stall, Stalls};
+use super::turn::Turn;
 use crate::leader::concern::{Concern, Judgement};
 use crate::leader::handler_times::HandlerReport;
 use crate::leader::member_status::{Held, Hindrance, MemberStatus};
@@ -60,8 +61,11 @@ pub(super) struct MemberEvidence {
     pub(super) last_error: String,
     pub(super) calls: SuspectCalls,
     pub(super) is_hung: bool,
+    pub(super) turn: Turn,
     /// When it last reported a newly handled record, or else its first heartbeat.
-    handled_at: Option<ClusterTime>,
+    pub(super) handled_at: Option<ClusterTime>,
+    /// When it first reported an overdue call since then.
+    first_overdue_at: Option<ClusterTime>,
     pub(super) healthy_since: Option<ClusterTime>,
     pub(super) score: Score,
     /// It has passed a record that had stopped a settled member for long.
@@ -152,6 +156,8 @@ impl Evidence {
             judgement.failing.extend(member.failures.keys());
             judgement.behind.extend(member.pace.is_behind.then(|| name.clone()));
         }
+
+        self.judge_turns(&mut judgement, group, now);
         judgement
     }
 
@@ -204,12 +210,16 @@ impl Evidence {
         let idle_ms = now.since(*member.handled_at.get_or_insert(now));
         let usual = |topic_id| member.score.usual(topic_id, &self.past);
         member.calls = calls::find(status, group, idle_ms, usual);
+        member.turn.update(status, &member.calls, group, now);
 
-        // The owner of one partition has one call at a time. Its second follows the deadline of the first.
-        let overdue = || member.calls.iter().filter(|(_, call)| call.is_overdue);
-        let repeated =
-            overdue().filter(|(at, _)| member.failures.get(at).is_some_and(Failure::is_stuck));
-        member.is_hung = gate::is_hung(overdue().count() + repeated.count(), idle_ms);
+        // A member may run one call at a time, or own one partition. Its second call follows the deadline of the first.
+        let mut overdue_count = calls::overdue_count(&member.calls, status);
+        if overdue_count > 0 {
+            let first_ago_ms = now.since(*member.first_overdue_at.get_or_insert(now));
+            let mut overdue = member.calls.values().filter(|call| call.is_overdue);
+            overdue_count += usize::from(overdue.all(|call| call.running_ms < first_ago_ms));
+        }
+        member.is_hung = gate::is_hung(overdue_count, idle_ms);
 
         self.note_stalls(name, record, now);
     }
@@ -229,6 +239,7 @@ impl Evidence {
 
         if report.handled > earlier.handled {
             member.handled_at = Some(now);
+            member.first_overdue_at = None;
         }
         member.score.add([&earlier, report], record.is_new(), &mut self.past);
 

@@ -20,6 +20,9 @@ const OVERDUE_CALLS_MIN: usize = 2;
 pub(super) const OVERDUE_MS: u64 = 20_000;
 const IDLE_MS: u64 = 30_000;
 
+/// A new member that runs one call at a time is drained for one such call among this many first records.
+const FIRST_RECORDS: f64 = 10.0;
+
 /// A count is clearly worse above this multiple of the expected one, plus `MARGIN`.
 const WORSE_FACTOR: f64 = 3.0;
 const MARGIN: f64 = 2.0;
@@ -104,6 +107,11 @@ pub(super) fn patience_ms(usual: Tally, record_count: u32) -> Option<f64> {
 
 pub(super) const fn is_hung(overdue_count: usize, idle_ms: u64) -> bool {
     overdue_count >= OVERDUE_CALLS_MIN && idle_ms >= IDLE_MS
+}
+
+/// Whether the one call of a member that has handled `record_count` records shows that its release hangs.
+pub(super) fn hangs_at_start(is_overdue: bool, idle_ms: u64, record_count: f64) -> bool {
+    is_overdue && idle_ms >= IDLE_MS && record_count < FIRST_RECORDS
 }
 
 /// Whether only another release is likely to pass a record. A fix that already runs gets it within [`FIX_MS`], so the

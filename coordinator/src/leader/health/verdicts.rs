@@ -73,13 +73,33 @@ impl Evidence {
         if is_new && member.is_hung {
             return Some((compared(*member.calls.keys().next()?), Some(Symptom::Hang)));
         }
+
+        // A second call would begin only after the deadline of this one. The drain waits for it, as it may be merely slow.
+        let idle_ms = now.since(member.handled_at.unwrap_or(now));
+        if let Some(partition) = self.own_calls(member).next()
+            && is_new
+            && member.turn.is_blocked
+            && gate::hangs_at_start(
+                member.calls[&partition].is_overdue,
+                idle_ms,
+                score.failures.records,
+            )
+        {
+            return Some((compared(partition), Some(Symptom::Hang)));
+        }
+
         if let Some((_, own)) = score.excess.filter(|(since, _)| now.since(*since) >= CONFIRM_MS) {
             let count = rounded(own.setbacks);
             let symptom = Symptom::Setbacks { count, record_count: rounded(own.records) };
             return Some((compared(score.worst_partition()?), Some(symptom)));
         }
 
-        let (_, trial) = score.last_lost_trial.as_ref()?;
+        // A member that runs one call at a time loses one trial for each deadline, and that count would fade too fast.
+        let (lost_at, trial) = score.last_lost_trial.as_ref()?;
+        if member.is_hung && member.handled_at < Some(*lost_at) {
+            return Some((trial.clone(), None));
+        }
+
         let settled = self.failures_of_settled(name, group);
         gate::fails_more(score.failures, is_new, settled).then(|| (trial.clone(), None))
     }

@@ -14,6 +14,13 @@ use crate::naming::partition_name;
 /// A backlog that takes longer than this to clear needs attention.
 const CATCH_UP_MS_MAX: u64 = 3_600_000;
 
+/// The ways to run more than one call at a time, each with what it requires of the handler.
+const MORE_THAN_ONE_CALL: &str = "add members, whose handlers must tolerate other processes; \
+    or use a batch handler, which takes many records in one call; \
+    or move slow calls to a `before` step, which runs outside the transaction, is not fenced and may repeat; \
+    or run partitions in parallel with TENURE_ONE_AT_A_TIME=off or a Spring listener's `concurrency`, \
+    if the handler is thread-safe and locks the rows that partitions share";
+
 impl Known<'_> {
     pub(super) fn of_backlog(&self, member: &MemberId) -> Option<Diagnosis> {
         let status = self.heard.status(self.id, member)?;
@@ -24,11 +31,14 @@ impl Known<'_> {
         let mut cause = format!("{who} is {records} records behind, most on {name}; {trend}");
 
         let mut advice = "wait".to_owned();
+        let bottleneck = bottleneck::find(status, largest, records);
+        let (evidence, remedy) = self.explain(bottleneck, member, status, &name);
         if problem == Problem::Lagging || (growth.is_none() && status.slowness.is_some()) {
-            let evidence;
-            (evidence, advice) =
-                self.explain(bottleneck::find(status, largest, records), member, status, &name);
             cause += &evidence;
+            advice = remedy;
+        } else if bottleneck == Bottleneck::Turn {
+            cause += &evidence;
+            advice = format!("wait; or {remedy}");
         }
 
         if status.work.as_ref().is_some_and(|work| work.waits_for_commits) {
@@ -62,23 +72,27 @@ impl Known<'_> {
             ),
             Bottleneck::HotPartition => (
                 format!("; {name} is a hot partition"),
-                format!("speed up the handler of {member}, or spread the keys over more partitions: more members cannot share one partition"),
+                format!("speed up the handler of {member}, or use a batch handler or a `before` step: more members cannot share one partition"),
             ),
             Bottleneck::Processor { percent } => (
                 format!("; its process is full: it uses {percent}% of a processor"),
                 "add members, or reduce the processor time of the handler".to_owned(),
+            ),
+            Bottleneck::Turn => (
+                "; it runs one call at a time, and its partitions wait for their turn".to_owned(),
+                MORE_THAN_ONE_CALL.to_owned(),
             ),
             Bottleneck::BeforeSteps { record_us } => (
                 format!("; its `before` steps wait: a record takes {}", duration(record_us)),
                 "raise their concurrency, or add members; steps of one key never overlap".to_owned(),
             ),
             Bottleneck::Handlers { record_us } => (
-                format!("; its handlers wait: a record takes {}, and its partitions already run in parallel", duration(record_us)),
-                "move slow calls to a `before` step, use a batch handler, or add partitions: more members would not help".to_owned(),
+                format!("; its handlers wait: a record takes {}, and {name} is in a handler most of the time", duration(record_us)),
+                "move slow calls to a `before` step, or use a batch handler: more members cannot share one partition".to_owned(),
             ),
             Bottleneck::OutsideHandlers { occupied_percent } => (
                 format!("; {name} is in a handler only {occupied_percent}% of the time{limit}"),
-                "if the database and Kafka keep up, the process is full: raise TENURE_CONNECTIONS_MAX, or add members".to_owned(),
+                format!("if the database and Kafka keep up, the process is full: add members{raise}"),
             ),
             Bottleneck::Unknown => (limit, format!("check the handler and the sinks of {member}, or add members{raise}")),
         }

@@ -26,15 +26,17 @@ pub(super) enum Bottleneck {
     Processor {
         percent: u32,
     },
+    /// The member runs one call at a time, and partitions wait for their turn.
+    Turn,
     /// The concurrency of `before` steps, which is per process.
     BeforeSteps {
         record_us: u64,
     },
-    /// Each partition has its own handler, which is always running.
+    /// The handler of the partition is always running.
     Handlers {
         record_us: u64,
     },
-    /// Partitions wait for a connection, their turn, a commit or Kafka.
+    /// Partitions wait for a connection, a commit or Kafka.
     OutsideHandlers {
         occupied_percent: u64,
     },
@@ -67,6 +69,10 @@ fn measure(status: &MemberStatus, largest: Partition) -> Option<Bottleneck> {
     let report = status.handlers.as_ref()?;
     let percent = report.cpu_percent;
     let is_full = u64::from(percent) * 100 > u64::from(report.cpu_percent_max) * FULL_PERCENT;
+    // Such a member uses one processor at most, whatever its language.
+    if !is_full && status.work.as_ref().is_some_and(|work| work.turn_limits_rate()) {
+        return Some(Bottleneck::Turn);
+    }
     if is_full || ONE_THREAD_PERCENT.contains(&percent) {
         return Some(Bottleneck::Processor { percent });
     }

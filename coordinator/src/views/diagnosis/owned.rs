@@ -108,7 +108,7 @@ impl Known<'_> {
                         "check the partition with `kafka-topics.sh --describe`, and the connection from {owner} to its leader; it resumes automatically"
                     ),
                 )),
-                Hindrance::OpenTransaction { .. } => None,
+                Hindrance::OpenTransaction { .. } | Hindrance::WaitsForTurn => None,
                 Hindrance::AwaitsType { .. } => self.of_awaited_type(name, owner, held),
             },
         }
@@ -191,6 +191,10 @@ impl Known<'_> {
         found: &PartitionState,
         held: &Held,
     ) -> Option<Diagnosis> {
+        if let Some(queued) = self.of_turn(name, owner, held) {
+            return Some(queued);
+        }
+
         let error = suffix(&held.error);
         if held.is_stalled(self.heard.stalled_after_ms) {
             let cause = format!(

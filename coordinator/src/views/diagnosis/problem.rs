@@ -87,6 +87,7 @@ problems! {
     TypesUnprotected = "types-unprotected",
     AllSkipped = "all-skipped",
     Backlog = "backlog",
+    TurnAwaited = "turn-awaited",
     RowsLeft = "rows-left",
     ConnectionRecycled = "connection-recycled",
     MemberIdle = "member-idle",

@@ -6,12 +6,10 @@ use tenure_proto::v1;
 
 use super::{Diagnosis, Known, Problem, seconds};
 use crate::leader::member_status::{Held, Hindrance};
-use crate::leader::waits::{Evidence, STILL_REPORTED_MS};
+use crate::leader::waits::{Evidence, NO_PROGRESS_MS_MIN, STILL_REPORTED_MS};
+use crate::naming::partition_name;
 use crate::views::heard::{committed, held_by};
 use crate::views::{lag, progress};
-
-/// The shortest time without progress that is a problem. With a heartbeat's delay, it is reported within 30 s.
-const NO_PROGRESS_MS_MIN: u64 = 20_000;
 
 /// A batch that takes this long can make other partitions time out while they wait for a connection.
 const SLOW_BATCH_MS: u64 = 4_000;
@@ -40,6 +38,7 @@ impl Known<'_> {
             return diagnosis.map(|failure| self.explain_failure(name, found, held, failure));
         }
         let waited_ms = match (waited_ms, held) {
+            (_, _) if problem == Some(Problem::TurnAwaited) => return diagnosis,
             (_, Some(held)) if problem == Some(Problem::Stalled) => {
                 waited_ms.unwrap_or(held.still_ms)
             }
@@ -73,6 +72,28 @@ impl Known<'_> {
                 Diagnosis::new(Problem::NoProgress, stuck, next)
             }
         })
+    }
+
+    /// A partition that waits behind the slow call of another one, whose diagnosis reports any problem.
+    pub(super) fn of_turn(&self, name: &str, owner: &MemberId, held: &Held) -> Option<Diagnosis> {
+        let status = self.heard.status(self.id, owner).filter(|_| held.waits_for_turn())?;
+        let work = status.work.as_ref()?;
+        let batches = work.slow_batches.filter(|all| all.oldest_ms >= SLOW_BATCH_MS)?;
+
+        // If a deferred record or another service has the turn, only the waiting partitions show a stall.
+        let is_busy = |other: &&Held| !other.waits_for_turn() && other.position > other.progress();
+        let busy = partition_name(self.state, self.id, status.held.iter().find(is_busy)?.partition);
+        let holder = work.slow_calls.first().map_or(busy, name_of);
+
+        Some(Diagnosis::new(
+            Problem::TurnAwaited,
+            format!(
+                "{name} waits for its turn: {} runs one call at a time, and has not finished {}",
+                self.who(owner),
+                describe_unfinished(&work.slow_calls, batches, &holder)
+            ),
+            format!("{} explains that call", self.query("why", Some(&holder))),
+        ))
     }
 
     /// How long a partition has been without progress, if that is long enough to be a problem.
@@ -256,11 +277,11 @@ impl Known<'_> {
         needs_database: bool,
     ) -> Option<Diagnosis> {
         let owner = found.ownership.owner()?;
-        let work = self.heard.status(self.id, owner)?.work.as_ref()?;
+        let status = self.heard.status(self.id, owner)?;
+        let work = status.work.as_ref()?;
         let batches = work.slow_batches?;
         let owner = self.who(owner);
-        let v1::SlowBatches { handling, oldest_ms, oldest_records, database_responds, .. } =
-            batches;
+        let v1::SlowBatches { handling, oldest_ms, database_responds, .. } = batches;
         if oldest_ms < SLOW_BATCH_MS || (needs_database && !(database_responds && handling > 0)) {
             return None;
         }
@@ -273,15 +294,17 @@ impl Known<'_> {
             HUNG_BATCH_MS.. => "set TENURE_CALL_DEADLINE, which cancels a call that hangs",
             _ => fix,
         };
-        let records = if oldest_records == 1 { "record" } else { "records" };
-        let unfinished = describe_call(&work.slow_calls, name).unwrap_or_else(|| {
-            format!("a batch of {oldest_records} {records} in {}", seconds(oldest_ms))
-        });
+        let unfinished = describe_unfinished(&work.slow_calls, batches, name);
+        let queue = match status.held.iter().filter(|held| held.waits_for_turn()).count() {
+            0 => String::new(),
+            1 => "; 1 partition waits for its turn behind it".to_owned(),
+            count => format!("; {count} partitions wait for their turn behind it"),
+        };
         let (limit, raise) = connection_limit(Some(batches));
         Some(Diagnosis::new(
             Problem::SlowHandler,
             format!(
-                "{stuck}: the {step} of {owner} is slow or hangs, and has not finished {unfinished}{limit}"
+                "{stuck}: the {step} of {owner} is slow or hangs, and has not finished {unfinished}{queue}{limit}"
             ),
             format!("find what the {step} waits for; {fix}{raise}"),
         ))
@@ -289,15 +312,20 @@ impl Known<'_> {
 }
 
 /// The records and the age of the call of the partition `name`, or else of the longest call, behind which it may wait.
-fn describe_call(calls: &[v1::SlowCall], name: &str) -> Option<String> {
-    let call = calls.iter().find(|call| name_of(call) == name).or(calls.first())?;
+/// Without a call, those of the oldest batch.
+fn describe_unfinished(calls: &[v1::SlowCall], batches: v1::SlowBatches, name: &str) -> String {
+    let Some(call) = calls.iter().find(|call| name_of(call) == name).or(calls.first()) else {
+        let v1::SlowBatches { oldest_records, oldest_ms, .. } = batches;
+        let records = if oldest_records == 1 { "record" } else { "records" };
+        return format!("a batch of {oldest_records} {records} in {}", seconds(oldest_ms));
+    };
 
     let records = match call.records {
         1 => "the record at".to_owned(),
         count => format!("a batch of {count} records from"),
     };
     let age = seconds(call.running_ms);
-    Some(format!("{records} offset {} of {} in {age}", call.offset, name_of(call)))
+    format!("{records} offset {} of {} in {age}", call.offset, name_of(call))
 }
 
 fn name_of(call: &v1::SlowCall) -> String {

@@ -33,6 +33,8 @@ struct Scene {
     group: Group,
     /// What `ann` says of the partition.
     held: Held,
+    /// What it says of further partitions.
+    others: Vec<Held>,
     status: MemberStatus,
     now: Timestamp,
     /// What the raft leader knows besides.
@@ -119,6 +121,7 @@ impl Scene {
         Self {
             group,
             held,
+            others: Vec::new(),
             status: MemberStatus::default(),
             now: Timestamp(0),
             statuses: Statuses::default(),
@@ -281,11 +284,43 @@ impl Scene {
         });
     }
 
+    /// `ann` also has `count` partitions that wait for their turn, and has committed nothing for `still_ms`.
+    fn queue(&mut self, count: u32, still_ms: u64) {
+        self.held.still_ms = still_ms;
+        self.held.end_offset = Some(12);
+        self.held.committed = NextOffset::new(5).ok();
+
+        for index in (1..=count).filter_map(PartitionIndex::new) {
+            let partition = Partition { index, ..partition() };
+            let found = self.found().clone();
+            self.group.partitions.insert(partition, found);
+            self.group.target.insert(partition, name("ann"));
+            self.ann().owned.insert(partition);
+
+            let hindrance = Some(Box::new(Hindrance::WaitsForTurn));
+            self.others.push(Held { partition, hindrance, ..self.held.clone() });
+        }
+    }
+
+    /// The partition `index` has the turn.
+    fn hold_turn(&mut self, index: u32) {
+        let mut all = std::iter::once(&mut self.held).chain(&mut self.others);
+        let held = all.find(|held| held.partition.index.get() == index).unwrap();
+        held.hindrance = None;
+        held.position += 1;
+
+        self.slow_down(0);
+        let topic = "orders".to_owned();
+        let call =
+            v1::SlowCall { topic, partition: index, offset: 5, records: 1, running_ms: 24_000 };
+        self.work().slow_calls = vec![call];
+    }
+
     /// The gravest problem.
     fn diagnosis(mut self) -> Option<v1::Diagnosis> {
         self.group.rebuild_derived();
         let id = billing();
-        let held = vec![self.held].into();
+        let held = [vec![self.held], self.others].concat().into();
         let status = MemberStatus { held, has_reported: true, ..self.status };
         let statuses = Statuses {
             members: [(id.clone(), [(name("ann"), status)].into())].into(),
@@ -309,6 +344,33 @@ fn failure(sink: Option<&str>, seen_epoch: Option<Epoch>) -> Failure {
 type Case = (fn(&mut Scene), Problem, &'static str);
 
 const CASES: &[Case] = &[
+    (
+        |scene| {
+            scene.queue(200, 40_000);
+            scene.held.hindrance = Some(Box::new(Hindrance::WaitsForTurn));
+            scene.hold_turn(150);
+        },
+        Problem::SlowHandler,
+        "orders/150 has made no progress for 40 s: the handler of ann is slow or hangs, and has not finished the record at offset 5 of orders/150 in 24 s; 200 partitions wait for their turn behind it",
+    ),
+    (
+        |scene| {
+            scene.queue(1, 40_000);
+            scene.hold_turn(0);
+            scene.held.still_ms = 0;
+        },
+        Problem::TurnAwaited,
+        "orders/1 waits for its turn: ann runs one call at a time, and has not finished the record at offset 5 of orders/0 in 24 s",
+    ),
+    (
+        // Another service of the process has the turn.
+        |scene| {
+            scene.queue(1, 40_000);
+            scene.held.still_ms = 0;
+        },
+        Problem::Stalled,
+        "orders/1 has been stalled for 40 s",
+    ),
     (
         |scene| scene.work().retried_letters = 130,
         Problem::LettersRetrying,

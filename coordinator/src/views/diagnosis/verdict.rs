@@ -68,8 +68,11 @@ impl Known<'_> {
         let mut suspects = BTreeSet::from_iter(failed.into_iter().chain(unsettled));
         suspects.extend(group.quarantined().take(SUSPECTS_MAX));
         suspects.extend(self.longest_waits().into_iter().take(SUSPECTS_MAX));
-        suspects.extend(self.reported(|held| !held.error.is_empty() || held.hindrance.is_some()));
-        suspects.extend(self.reported(|held| held.still_ms >= self.stall_bound_ms()));
+        let is_hindered = |held: &Held| held.hindrance.is_some() && !held.waits_for_turn();
+        suspects.extend(self.reported(|held| !held.error.is_empty() || is_hindered(held)));
+        let is_still = |held: &Held| held.still_ms >= self.stall_bound_ms();
+        suspects.extend(self.reported(|held| is_still(held) && !held.waits_for_turn()));
+        suspects.extend(self.reported(|held| is_still(held) && held.waits_for_turn()));
         suspects.extend(
             self.reported(|held| held.end_offset.is_none() || !held.phase.should_advance()),
         );

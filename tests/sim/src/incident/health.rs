@@ -9,6 +9,7 @@ mod replica;
 mod rollout;
 mod script;
 mod truth;
+mod turn;
 
 use tenure_core::Command;
 use tenure_core::command::{MovePartition, OperatorContext};

@@ -20,6 +20,7 @@ use tenure_sdk::session::machine::{Act, Granted, Status};
 
 use super::script::{Attempt, Process, Record, STEP_MS, Twist};
 use super::truth::Truth;
+use super::turn::Turn;
 use crate::incident::node::{Node, group};
 use crate::incident::tick;
 
@@ -36,6 +37,7 @@ pub(super) struct Shared {
     pub(super) types: Arc<EventTypes>,
     /// False for a member of 0.1.6 or earlier.
     pub(super) is_current: bool,
+    pub(super) turn: Turn,
     /// Consecutive dead letters, and the offset after them.
     streaks: BTreeMap<Partition, (u32, usize)>,
 }
@@ -54,14 +56,16 @@ pub(super) struct Grant {
     hangs: bool,
     /// The start of a long call, for which a revocation waits.
     call_since_ms: Option<u64>,
+    /// It holds the turn, or waits for it.
+    needs_turn: bool,
     is_ending: bool,
     awaited: Option<Box<AwaitedType>>,
 }
 
 impl Shared {
     pub(super) fn new(process: Process, is_current: bool) -> Self {
-        let (acts, times, totals, types, streaks) = Default::default();
-        Self { process, acts, times, handled: 0, totals, types, is_current, streaks }
+        let (acts, times, totals, types, turn, streaks) = Default::default();
+        Self { process, acts, times, handled: 0, totals, types, is_current, turn, streaks }
     }
 
     fn count(&mut self, partition: Partition, attempt: Attempt, cost_ms: u64) {
@@ -101,6 +105,7 @@ impl Grant {
             free_since_ms: 0,
             hangs,
             call_since_ms: None,
+            needs_turn: false,
             is_ending: false,
             awaited: None,
         }
@@ -109,6 +114,7 @@ impl Grant {
     pub(super) fn step(&mut self, shared: &mut Shared, node: &Node, truth: &mut Truth) {
         let now = Now { at: tick(truth.now_ms), lease_is_live: true, continuity: Continuity::Off };
         let is_fenced = truth.log(self.granted.partition).fence > Some(self.granted.epoch);
+        self.needs_turn = false;
         if self.singly_before.is_some() && !self.hangs && !is_fenced {
             self.work(shared, truth);
         }
@@ -122,8 +128,19 @@ impl Grant {
                 self.perform(output, shared, node, truth);
             }
         }
+        if !self.needs_turn || self.is_released {
+            self.leave_turn(shared, truth.now_ms);
+        }
         if has_news || truth.now_ms.is_multiple_of(2_000) {
             self.report(shared, truth);
+        }
+    }
+
+    /// Cancels its call, or ends its wait.
+    pub(super) fn leave_turn(&self, shared: &mut Shared, now_ms: u64) {
+        shared.turn.leave(self.granted.partition);
+        if self.call_since_ms.is_some() {
+            shared.turn.free_since_ms = now_ms;
         }
     }
 
@@ -208,7 +225,10 @@ impl Grant {
         status.objection = self.objection.clone().map(Box::new);
         status.awaited_type.clone_from(&self.awaited);
         status.failed_runs = if shared.is_current { self.machine.failed_runs() } else { 0 };
-        let progress = Progress { position, end_offset: Some(end), is_idle: position == end };
+        let taken_count = usize::from(truth.script.takes_turns && self.call_since_ms.is_some());
+        let taken = offset(truth.log(partition).committed + taken_count);
+        let progress =
+            Progress { position: taken, end_offset: Some(end), is_idle: position == end };
         shared.acts.push(Act::Status { partition, epoch, status });
         shared.acts.push(Act::Progress { partition, epoch, progress });
     }
@@ -220,19 +240,40 @@ impl Grant {
             let log = &truth.logs[&partition];
             let first = log.committed;
             let Some(&record) = log.records.get(first) else { return };
-            let start_ms = self.free_since_ms.max(record.arrival_ms - STEP_MS);
+            let mut start_ms = self.free_since_ms.max(record.arrival_ms - STEP_MS);
+
+            let takes_turn = truth.script.takes_turns && self.awaited.is_none();
+            if takes_turn {
+                self.needs_turn = true;
+                if !shared.turn.take(partition, truth.now_ms) {
+                    return;
+                }
+                start_ms = start_ms.max(shared.turn.free_since_ms);
+            }
+
+            let priced_at_ms = if takes_turn { start_ms } else { truth.now_ms };
             let cost_ms = match &truth.script.rollout {
                 Some(_) if self.awaited.is_some() => truth.now_ms - start_ms,
                 Some(rollout) => rollout.cost_ms(shared.process, record, start_ms),
-                None => truth.script.cost_ms(shared.process, record, truth.now_ms),
+                None => truth.script.cost_ms(shared.process, record, priced_at_ms),
             };
 
             let is_running = start_ms + cost_ms > truth.now_ms;
-            self.call_since_ms = truth.script.rollout.filter(|_| is_running).map(|_| start_ms);
+            let was_running = self.call_since_ms.is_some();
+            self.call_since_ms = (is_running && truth.script.reports_calls()).then_some(start_ms);
             if is_running {
                 return;
             }
             self.free_since_ms = start_ms + cost_ms;
+
+            // Calls that fit into one step keep the turn, because each grant works only once in a step.
+            if takes_turn {
+                self.needs_turn = false;
+                shared.turn.free_since_ms = self.free_since_ms;
+            }
+            if was_running {
+                shared.turn.leave(partition);
+            }
 
             let is_batch = truth.script.twist == Twist::Batches
                 && self.singly_before <= Some(offset(first))

@@ -103,8 +103,8 @@ impl Replica {
             self.shared.acts.push(Act::Handlers(report));
         }
 
-        if truth.now_ms.is_multiple_of(2_000) && truth.script.rollout.is_some() {
-            self.report_calls(truth.now_ms);
+        if truth.now_ms.is_multiple_of(2_000) && truth.script.reports_calls() {
+            self.report_calls(truth.script.takes_turns, truth.now_ms);
         }
 
         if !self.is_cut_off {
@@ -113,12 +113,25 @@ impl Replica {
         }
     }
 
-    fn report_calls(&mut self, now_ms: u64) {
+    fn report_calls(&mut self, takes_turns: bool, now_ms: u64) {
         let slow_calls =
             Vec::from_iter(self.grants.values().filter_map(|one| one.slow_call(now_ms)));
-        let slow_batches = slow_calls.first().map(|_| v1::SlowBatches::default());
-        let report = v1::WorkReport { slow_calls, slow_batches, ..v1::WorkReport::default() };
+        let slow_batches = slow_calls.first().map(|call| v1::SlowBatches {
+            handling: 1,
+            oldest_ms: call.running_ms,
+            ..v1::SlowBatches::default()
+        });
+        let turn_limits_rate = takes_turns.then(|| self.shared.turn.is_awaited());
+        let report = v1::WorkReport {
+            slow_calls,
+            slow_batches,
+            turn_limits_rate,
+            ..v1::WorkReport::default()
+        };
         self.shared.acts.push(Act::Work(Box::new(report)));
+
+        let waiting = self.shared.turn.long_waiting(now_ms).collect();
+        self.shared.acts.push(Act::WaitingForTurn(waiting));
     }
 
     /// Passes messages between the session and the node until both are quiet.
@@ -158,7 +171,11 @@ impl Replica {
                     grant.inputs.push_back(partition::Input::End(End::Revoked { deadline }));
                 }
             }
-            Output::Lost { partition, .. } => drop(self.grants.remove(&partition)),
+            Output::Lost { partition, .. } => {
+                if let Some(grant) = self.grants.remove(&partition) {
+                    grant.leave_turn(&mut self.shared, truth.now_ms);
+                }
+            }
             _ => {}
         }
     }
@@ -180,7 +197,7 @@ fn settings(script: Script, process: Process, topics: &[TopicInfo]) -> Settings 
     settings.selection =
         (!script.is_of_0_1_5(process)).then(|| script.selects_more(process).to_string());
     settings.declared_types = script.declared_types(process).map(str::to_owned);
-    if script.rollout.is_some() {
+    if script.reports_calls() {
         settings.drain = Duration::from_millis(DEADLINE_MS + 10_000);
     }
 

@@ -2,7 +2,7 @@
 
 use tenure_model::Partition;
 
-use super::rollout::Rollout;
+use super::rollout::{DEADLINE_MS, Rollout};
 use crate::rng::Rng;
 
 pub(super) const STEP_MS: u64 = 250;
@@ -63,6 +63,14 @@ pub enum Kind {
     SlowDatabase,
     /// See [`Script::rollout`].
     Generated,
+    /// One call of the first partition takes 100 s.
+    LongCall,
+    /// Every call of one member fails at its deadline.
+    HangingHost,
+    /// The same for a record of the first partition, on every member.
+    HangingRecord,
+    /// For five minutes, every call takes from 12 to 22 s.
+    SlowOutage,
 }
 
 /// A further circumstance.
@@ -115,6 +123,8 @@ pub struct Script {
     /// The duration of a transient cause.
     pub length_ms: u64,
     pub rollout: Option<Rollout>,
+    /// Whether each member runs one call at a time.
+    pub takes_turns: bool,
 }
 
 /// A process, numbered in the order of the starts.
@@ -173,6 +183,7 @@ impl Script {
             victim: rng.position(member_count),
             length_ms: rng.within(5_000, 120_000),
             rollout: None,
+            takes_turns: false,
         }
     }
 
@@ -194,6 +205,11 @@ impl Script {
 
     pub(super) fn partition_count(self) -> u32 {
         self.share * u32::try_from(self.member_count).expect("a group is small")
+    }
+
+    /// Whether members report their running calls, and moves wait for those.
+    pub(super) const fn reports_calls(self) -> bool {
+        self.rollout.is_some() || self.takes_turns
     }
 
     pub(super) fn topic_count(self) -> u128 {
@@ -221,9 +237,11 @@ impl Script {
         }
 
         match self.kind {
-            Kind::Host | Kind::HealingHost | Kind::SlowHost | Kind::SlowNewType => {
-                process.number == self.victim
-            }
+            Kind::Host
+            | Kind::HealingHost
+            | Kind::HangingHost
+            | Kind::SlowHost
+            | Kind::SlowNewType => process.number == self.victim,
             Kind::FixedPoison => process.release == 1,
             _ => process.release == 2,
         }
@@ -288,6 +306,7 @@ impl Script {
             Kind::PartialRelease => is_guilty && record.lot < 50,
             Kind::HealingHost => is_guilty && since_ms < 60_000,
             Kind::Poison | Kind::FixedPoison => index == 0 && process.release == 1,
+            Kind::HangingHost | Kind::HangingRecord => self.hangs(process, record),
             Kind::Outage => since_ms < self.length_ms,
             Kind::ShortOutages => {
                 since_ms % 90_000 < Rng::new(self.seed ^ (since_ms / 90_000)).within(3_000, 40_000)
@@ -301,6 +320,15 @@ impl Script {
         if fails { Attempt::Failed } else { Attempt::Handled }
     }
 
+    fn hangs(self, process: Process, record: Record) -> bool {
+        let is_affected = match self.kind {
+            Kind::HangingHost => self.is_guilty(process),
+            Kind::HangingRecord => record.partition.index.get() == 0,
+            _ => false,
+        };
+        is_affected && record.arrival_ms >= BEGIN_MS
+    }
+
     /// The duration of one attempt.
     pub(super) fn cost_ms(self, process: Process, record: Record, now_ms: u64) -> u64 {
         let is_first = record.partition.index.get() == 0;
@@ -310,6 +338,11 @@ impl Script {
             Kind::ExpensivePartition => is_first,
             Kind::Burst => is_first && lasts,
             Kind::SlowDatabase => lasts,
+            Kind::LongCall if is_first && record.arrival_ms == BEGIN_MS => return 100_000,
+            Kind::SlowOutage if (BEGIN_MS..BEGIN_MS + 300_000).contains(&now_ms) => {
+                return 12_000 + 10 * record.lot;
+            }
+            _ if self.hangs(process, record) => return DEADLINE_MS,
             _ => return 5,
         };
 

@@ -101,7 +101,7 @@ pub(crate) fn explain_record<C: ClientContext>(
     topic: &str,
 ) -> SinkError {
     let error = classify_record(code, topic);
-    if !matches!(error, SinkError::Transient { .. }) {
+    if !matches!(error, SinkError::Transient { .. }) && code != RDKafkaErrorCode::UnknownPartition {
         return error;
     }
 
@@ -114,7 +114,7 @@ pub(crate) fn explain_record<C: ClientContext>(
         };
     }
 
-    // The records of a deleted topic are destroyed with its partitions.
+    // The records of a deleted topic report only that their partition is gone.
     let Ok(metadata) = producer.fetch_metadata(Some(topic), METADATA_TIMEOUT) else {
         return add_fault(error, connection);
     };

@@ -210,6 +210,12 @@ def test_number_that_would_become_a_double_is_rejected(value_type):
         decoder_for(value_type)(b'{"a": %b}' % LONG.encode())
 
 
+@pytest.mark.parametrize("literal", ["21806055002313.062", "21806055002313.063"])
+def test_decimal_keeps_either_notation_of_a_double(literal: str) -> None:
+    for value_type in Decimal, Annotated[Decimal, BeforeValidator(lambda value: value)]:
+        assert str(decoder_for(value_type)(literal.encode())) == literal
+
+
 def test_validator_still_receives_a_number():
     cents = Annotated[Decimal, BeforeValidator(lambda value: value / 100)]
     assert decoder_for(cents)(b"150.0") == Decimal("1.5")

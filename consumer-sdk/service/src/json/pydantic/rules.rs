@@ -62,8 +62,12 @@ pub(super) fn replacement(
 }
 
 fn for_decimal(literal: &str, is_shared: bool, takes_text: bool) -> Replacement {
-    let shortest = || Number::parse(&format!("{:e}", double(literal).ok()?));
-    if is_shared && shortest().is_some_and(|number| Some(number) == Number::parse(literal)) {
+    // pydantic prints a double as Rust does, and a validator as serde_json does. They round a tie differently.
+    let survives = |float: f64| {
+        let texts = [format!("{float:e}"), serde_json::json!(float).to_string()];
+        texts.iter().all(|text| Number::parse(text) == Number::parse(literal))
+    };
+    if is_shared && double(literal).is_ok_and(survives) {
         return Ok(None);
     }
 

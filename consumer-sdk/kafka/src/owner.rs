@@ -274,6 +274,7 @@ impl Owner {
     }
 
     fn accept(&mut self, partition: Partition, mut run: Messages, now: Instant) {
+        let open_count = self.readers.len();
         let Some(reader) = self.readers.get_mut(&partition).filter(|reader| !reader.has_failed())
         else {
             return;
@@ -284,7 +285,8 @@ impl Owner {
         }
 
         let budget = self.budget.as_mut();
-        let is_trimmed = budget.is_some_and(|it| it.trim(partition, reader.buffered(), &mut run));
+        let is_trimmed =
+            budget.is_some_and(|it| it.trim(partition, reader.buffered(), &mut run, open_count));
 
         let accepted = reader.accept(run, self.settings.headers, &mut self.unread, now);
         if is_trimmed {

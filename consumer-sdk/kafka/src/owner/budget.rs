@@ -4,7 +4,7 @@
 //! backlog are deferred: they take turns. The others stay assigned.
 //!
 //! Records that do not fit are dropped and downloaded again, and a compressed response can expand to more than the whole
-//! budget. So while handlers are behind, a fetch asks for only as many bytes as they take in 10 ms.
+//! budget. So while handlers are behind, a fetch asks only for what expands to as much as they take in 10 ms.
 //!
 //! A quarter of the budget is divided among the streams, which also keeps the handlers' batches small. Everything else
 //! waits in the readers, which drop it if their stream is not read and another partition needs the memory.
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tenure_model::Partition;
 
 use super::Owner;
-use crate::ffi::Messages;
+use crate::ffi::{Message, Messages};
 use crate::load::Load;
 use crate::reader::PartitionReader;
 use crate::sender::ChunkLimit;
@@ -25,8 +25,8 @@ pub(super) const CHUNK_MAX: ChunkLimit = ChunkLimit { records: 64, bytes: 64 * 1
 
 /// What a partition may buffer although the budget is spent.
 const ALLOWANCE_BYTES: usize = 16 * 1024;
-/// A partition that has buffered this much gives way to those that wait.
-const TURN_BYTES: usize = 512 * 1024;
+/// A partition gives way to those that wait when it has buffered half of its share of the budget, and at least this much.
+const TURN_BYTES_MIN: usize = 512 * 1024;
 /// The size of a full fetch, and the memory that is reserved for a turn.
 const FETCH_BYTES: usize = 2 * 1024 * 1024;
 const FETCH_BYTES_MIN: usize = 16 * 1024;
@@ -51,6 +51,10 @@ pub(super) struct Budget {
     used_bytes: usize,
     /// What the handlers take in a second, as a moving average.
     taken_bytes: usize,
+    /// What has arrived since the client's queue was last empty.
+    arrived_bytes: usize,
+    /// How many times larger than its limit the last full response was in memory.
+    expansion: usize,
     /// When a partition was last paused, deferred or admitted.
     pub(super) shrunk_at: Option<Instant>,
     counted_at: Instant,
@@ -68,6 +72,8 @@ impl Budget {
             limit_bytes,
             used_bytes: 0,
             taken_bytes: 0,
+            arrived_bytes: 0,
+            expansion: 1,
             shrunk_at: None,
             counted_at: Instant::now(),
             admitted_at: Instant::now(),
@@ -85,9 +91,18 @@ impl Budget {
     /// The limit of the next fetch response, before its decompression.
     pub(super) fn fetch_bytes(&self) -> usize {
         if self.shrunk_at.is_some_and(|at| at.elapsed() < SHRUNK_MAX) {
-            (self.taken_bytes / 100).clamp(FETCH_BYTES_MIN, FETCH_BYTES)
+            (self.taken_bytes / 100 / self.expansion).clamp(FETCH_BYTES_MIN, FETCH_BYTES)
         } else {
             FETCH_BYTES
+        }
+    }
+
+    /// librdkafka does not report the size of a response, so this assumes that a large one has reached its limit.
+    fn end_response(&mut self) {
+        let arrived_bytes = std::mem::take(&mut self.arrived_bytes);
+        let fetch_bytes = self.fetch_bytes();
+        if arrived_bytes >= fetch_bytes / 2 {
+            self.expansion = (arrived_bytes / fetch_bytes).max(1);
         }
     }
 
@@ -106,7 +121,10 @@ impl Budget {
         partition: Partition,
         mut buffered: Load,
         run: &mut Messages,
+        open_count: usize,
     ) -> bool {
+        self.arrived_bytes += run.iter().map(Message::size_bytes).sum::<usize>();
+
         // A turn without a reservation gets only the allowance.
         let is_overdrawn = self.reserved.remove(&partition).is_some_and(|(_, bytes)| bytes == 0);
         let limit_bytes = if is_overdrawn { 0 } else { self.limit_bytes };
@@ -121,7 +139,8 @@ impl Budget {
             self.used_bytes += load.bytes;
         }
 
-        if !self.queue.is_empty() && buffered.bytes >= TURN_BYTES {
+        let turn_bytes = (self.limit_bytes / 2 / open_count).max(TURN_BYTES_MIN);
+        if !self.queue.is_empty() && buffered.bytes >= turn_bytes {
             self.served.insert(partition);
         }
         false
@@ -184,9 +203,10 @@ impl Owner {
     }
 
     pub(super) fn end_turns(&mut self) {
-        while let Some(partition) =
-            self.budget.as_mut().and_then(|budget| budget.served.pop_first())
-        {
+        let Some(budget) = &mut self.budget else { return };
+        budget.end_response();
+
+        for partition in std::mem::take(&mut budget.served) {
             self.defer(partition);
         }
     }

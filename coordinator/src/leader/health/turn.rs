@@ -1,6 +1,6 @@
 //! Members that run one call at a time, and the partitions that wait behind a suspect call.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tenure_core::state::Group;
 use tenure_model::{ClusterTime, Partition};
@@ -10,8 +10,11 @@ use super::evidence::Evidence;
 use crate::leader::concern::{Concern, Judgement};
 use crate::leader::member_status::MemberStatus;
 
-/// How long after a suspect call a member is no reason to move waiting partitions.
+/// How long a slow call counts against a member that could take waiting partitions.
 const RECOVERY_MS: u64 = 30_000;
+
+/// The call that blocks them must have run this many times as long as that one.
+const REFUGE_FACTOR: u64 = 3;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Turn {
@@ -19,8 +22,10 @@ pub(super) struct Turn {
     pub(super) is_blocked: bool,
     /// The partitions that wait behind that call, and can move without it.
     waiting: BTreeSet<Partition>,
-    /// The last heartbeat with a suspect call.
-    suspect_at: Option<ClusterTime>,
+    /// The duration of the suspect call.
+    blocked_ms: u64,
+    /// The duration of the longest recent call, suspect or not, and when it was last reported.
+    slowest: Option<(u64, ClusterTime)>,
 }
 
 impl Turn {
@@ -34,8 +39,12 @@ impl Turn {
     ) {
         self.is_blocked = status.takes_turns() && !calls.is_empty();
         self.waiting.clear();
-        if !calls.is_empty() {
-            self.suspect_at = Some(now);
+        self.blocked_ms = calls.values().map(|call| call.running_ms).max().unwrap_or(0);
+
+        let slow_calls = status.work.iter().flat_map(|work| &work.slow_calls);
+        let running_ms = slow_calls.map(|call| call.running_ms).fold(self.blocked_ms, u64::max);
+        if running_ms >= self.slowest_ms(now) {
+            self.slowest = Some((running_ms, now));
         }
         if !self.is_blocked {
             return;
@@ -47,30 +56,36 @@ impl Turn {
         self.waiting.extend(waiting.map(|held| held.partition).filter(|at| !staying.contains(at)));
     }
 
-    fn has_recovered(&self, now: ClusterTime) -> bool {
-        self.suspect_at.is_none_or(|at| now.since(at) >= RECOVERY_MS)
+    fn slowest_ms(&self, now: ClusterTime) -> u64 {
+        self.slowest.filter(|(_, at)| now.since(*at) < RECOVERY_MS).map_or(0, |(ms, _)| ms)
     }
 }
 
 impl Evidence {
     /// Adds the members whose turn is blocked, and the partitions that should leave them.
     pub(super) fn judge_turns(&self, judgement: &mut Judgement, group: &Group, now: ClusterTime) {
-        let mut blocked = BTreeMap::new();
-        for (name, member) in self.members.iter().filter(|(_, member)| member.turn.is_blocked) {
+        let blocked = || self.members.iter().filter(|(_, member)| member.turn.is_blocked);
+        for (name, _) in blocked() {
             // A record that hangs everywhere is no evidence against its owner, but further partitions would wait too.
             judgement.concerns.entry(name.clone()).or_insert(Concern::Suspect);
-            blocked.extend(member.turn.waiting.iter().map(|at| (*at, name.clone())));
+        }
+
+        // Without a loan, a member that declares no event types could skip a record that only the owner selects.
+        if !group.protects_types() {
+            return;
         }
 
         // In a slow outage, each member looks healthy in the first seconds of every call.
-        let has_refuge = self.members.iter().any(|(name, member)| {
-            !judgement.concerns.contains_key(name)
-                && member.turn.has_recovered(now)
-                && group.takes_part(name)
-        });
-        // Without a loan, a member that declares no event types could skip a record that only the owner selects.
-        if has_refuge && group.protects_types() {
-            judgement.blocked = blocked;
+        let is_healthy = |name| !judgement.concerns.contains_key(name) && group.takes_part(name);
+        let healthy = self.members.iter().filter(|(name, _)| is_healthy(name));
+        let Some(refuge_ms) = healthy.map(|(_, member)| member.turn.slowest_ms(now)).min() else {
+            return;
+        };
+
+        for (name, member) in blocked() {
+            if member.turn.blocked_ms >= REFUGE_FACTOR * refuge_ms {
+                judgement.blocked.extend(member.turn.waiting.iter().map(|at| (*at, name.clone())));
+            }
         }
     }
 }

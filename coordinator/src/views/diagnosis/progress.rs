@@ -14,6 +14,9 @@ use crate::views::{lag, progress};
 /// A batch that takes this long can make other partitions time out while they wait for a connection.
 const SLOW_BATCH_MS: u64 = 4_000;
 
+/// From this age on, a call can be suspect, and the partitions behind it move.
+const BLOCKING_CALL_MS: u64 = 10_000;
+
 /// A call that has outlasted the default deadline of a handler on a database server probably has none.
 const HUNG_BATCH_MS: u64 = 300_000;
 
@@ -31,7 +34,8 @@ impl Known<'_> {
     ) -> Option<Diagnosis> {
         let held = self.held(partition, found);
         let held = held.as_ref();
-        let waited_ms = self.no_progress_ms(partition, found, held);
+        let blocking_ms = || self.blocking_ms(name, found.ownership.owner()?);
+        let waited_ms = self.no_progress_ms(partition, found, held).or_else(blocking_ms);
         let problem = diagnosis.as_ref().map(|found| found.problem);
 
         if matches!(problem, Some(Problem::SinkUnreachable | Problem::AcquireFails)) {
@@ -94,6 +98,14 @@ impl Known<'_> {
             ),
             format!("{} explains that call", self.query("why", Some(&holder))),
         ))
+    }
+
+    /// How long the call of the partition `name` has run, if it is suspect and has the only turn of `owner`.
+    pub(super) fn blocking_ms(&self, name: &str, owner: &MemberId) -> Option<u64> {
+        let status = self.heard.status(self.id, owner)?;
+        let running_ms = self.running_call(name, owner)?.running_ms;
+        (status.takes_turns() && status.concern.is_some() && running_ms >= BLOCKING_CALL_MS)
+            .then_some(running_ms)
     }
 
     /// How long a partition has been without progress, if that is long enough to be a problem.

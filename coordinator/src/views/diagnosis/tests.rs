@@ -363,6 +363,16 @@ const CASES: &[Case] = &[
         "orders/1 waits for its turn: ann runs one call at a time, and has not finished the record at offset 5 of orders/0 in 24 s",
     ),
     (
+        |scene| {
+            scene.queue(1, 14_000);
+            scene.hold_turn(0);
+            scene.work().turn_limits_rate = Some(true);
+            scene.status.concern = Some(Concern::Suspect);
+        },
+        Problem::SlowHandler,
+        "has not finished the record at offset 5 of orders/0 in 24 s; 1 partition waits",
+    ),
+    (
         // Another service of the process has the turn.
         |scene| {
             scene.queue(1, 40_000);

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use tenure_model::Partition;
+use tenure_model::{MemberId, Partition};
 use tenure_proto::v1;
 
 use super::{Diagnosis, Known, Problem};
 use crate::leader::member_status::Held;
+use crate::naming::partition_name;
 
 /// How many suspicious partitions of each kind are diagnosed.
 const SUSPECTS_MAX: usize = 100;
@@ -76,6 +77,7 @@ impl Known<'_> {
         suspects.extend(
             self.reported(|held| held.end_offset.is_none() || !held.phase.should_advance()),
         );
+        suspects.extend(self.blocking());
         suspects.extend(self.unreported());
         suspects
     }
@@ -84,6 +86,21 @@ impl Known<'_> {
         let reports = self.group.members.keys().filter_map(|name| self.heard.report(self.id, name));
         let held = reports.flat_map(|report| report.held.iter()).filter(|held| is_suspect(held));
         held.map(|held| held.partition).take(SUSPECTS_MAX).collect()
+    }
+
+    /// The partitions whose suspect call has the only turn of its member.
+    fn blocking(&self) -> Vec<Partition> {
+        let has_concern = |name: &MemberId| {
+            self.heard.status(self.id, name).is_some_and(|status| status.concern.is_some())
+        };
+        let members = self.group.members.iter().filter(|(name, _)| has_concern(name));
+        let owned =
+            members.flat_map(|(name, member)| member.owned.iter().map(move |at| (name, *at)));
+
+        let blocks = |(owner, at): &(&MemberId, Partition)| {
+            self.blocking_ms(&partition_name(self.state, self.id, *at), owner).is_some()
+        };
+        owned.filter(blocks).map(|(_, at)| at).take(SUSPECTS_MAX).collect()
     }
 
     /// Partitions of members whose last heartbeat does not list all that they own.

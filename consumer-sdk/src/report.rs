@@ -311,11 +311,9 @@ impl Reporter {
         self.0.lock().waiting_for_turn = Some(partitions.iter().copied().collect());
     }
 
-    /// Sets whether any partition waits for its turn.
-    ///
-    /// Call it only if the member runs one call at a time. The coordinator then takes its slow calls for a single one.
-    pub fn set_turn_limits_rate(&self, limits: bool) {
-        self.0.lock().report.turn_limits_rate = Some(limits);
+    /// Sets whether any partition waits for its turn, or `None` unless the member runs one call at a time.
+    pub fn set_turn_limits_rate(&self, limits: Option<bool>) {
+        self.0.lock().report.turn_limits_rate = limits;
     }
 
     /// Sets whether the database's pool has recently had no connection for this member.

@@ -52,6 +52,8 @@ fn released_values_keep_their_meaning() {
         ("TENURE_REPORT_REASONS=off", |all| !all.report_reasons),
         ("TENURE_TRANSACTION_PER_MESSAGE=off", |all| !all.transaction_per_message),
         ("TENURE_ONE_AT_A_TIME=on", |all| all.one_at_a_time),
+        ("TENURE_ONE_AT_A_TIME=off", |all| all.parallel_partitions),
+        ("TENURE_BATCH_BYTES=1000", |all| all.batch.bytes == 1000),
         ("TENURE_CALL_DEADLINE=1h", |all| all.call_deadline == Some(Duration::from_secs(3600))),
         ("TENURE_LOCAL=on", |all| all.local),
         ("TENURE_REPORT_RECORDS=on", |all| all.report_records),

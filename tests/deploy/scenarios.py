@@ -116,7 +116,6 @@ def bad_rollout_is_rolled_back_without_a_restart(shop: Namespace) -> None:
 
 
 def hanging_rollout_halts_and_its_rollback_completes(shop: Namespace) -> None:
-    # The verdict needs two hung calls, and a fourth pod would get only one of the six partitions.
     old = settled_service(shop, replicas=2)
     deploy_release(shop, "hangs", 'order + __import__("time").sleep(3600)')
     shop.repeat("kubectl exec tenure-0 -- tenure why billing | grep 'calls hung.*version=hangs'")

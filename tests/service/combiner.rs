@@ -126,20 +126,24 @@ fn partition_whose_last_commit_was_lost_by_the_database_does_not_skip_it() {
 }
 
 #[test]
-fn poisoned_or_slow_partition_costs_its_neighbours_one_retry() {
-    for (script, class) in [
-        ("SELECT 1 / 0", Some(ErrorClass::Data)),
-        ("COMMIT", Some(ErrorClass::Transient)),
-        ("SELECT pg_sleep(2.5)", None),
-    ] {
+fn failing_partition_costs_its_neighbours_one_retry() {
+    for (script, class) in [("SELECT 1 / 0", ErrorClass::Data), ("COMMIT", ErrorClass::Transient)] {
         let Some(db) = bills_database() else { return };
         let mut partitions = Partitions::new(&db.url, 3, 3);
 
-        let scripts = [INSERT, INSERT, script];
-        assert_eq!(partitions.write(&scripts, 1), [(None, 2), (None, 2), (class, 2)], "{script}");
-        assert_eq!(partitions.write(&scripts, 2), [(None, 1), (None, 1), (class, 1)], "{script}");
-        assert_eq!(db.sql(BILLS), "1 1 1 1", "{script}");
+        let outcomes = partitions.write(&[INSERT, INSERT, script], 1);
+
+        assert_eq!(outcomes, [(None, 2), (None, 2), (Some(class), 2)], "{script}");
+        assert_eq!(db.sql(BILLS), "1 1", "{script}");
     }
+}
+
+#[test]
+fn slow_partition_repeats_no_write() {
+    let Some(db) = bills_database() else { return };
+    let mut partitions = Partitions::new(&db.url, 3, 3);
+
+    assert_eq!(partitions.write(&[INSERT, INSERT, "SELECT pg_sleep(2.5)"], 1), [(None, 1); 3]);
 }
 
 #[test]

@@ -151,9 +151,9 @@ impl Fixture {
         steps: &'static [Step],
         next: u64,
     ) -> Result<(), SinkError> {
-        let limits = CallLimits { deadline: Some(Duration::from_secs(300)), limits_pauses: false };
+        let limits = CallLimits { deadline: Duration::from_secs(300), limits_pauses: false };
         let part = Part::new((steps, Arc::clone(&self.administrator)), 1);
-        let part = part.own(self.is_own).limited(limits);
+        let part = part.own(self.is_own).limited(Some(limits));
         RUNTIME.block_on(writer.write(part, NextOffset::new(next).unwrap()))
     }
 

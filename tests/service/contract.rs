@@ -23,6 +23,7 @@ mod settings;
 mod stale;
 mod statistics;
 mod transactions;
+mod turns;
 
 use tenure_harness::pipeline::Dialect::{Mysql, Postgres, Sqlite};
 use tenure_harness::pipeline::driver::Driver;
@@ -50,6 +51,8 @@ groups! { $
         deadline::suspended_owner_with_row_locks_is_replaced;
     hangs: deadline::any_call_is_cancelled_at_a_deadline_that_is_set;
     blocked: deadline::process_exits_when_calls_block_all_its_threads;
+    turns: turns::calls_overlap_only_on_request;
+    own_errors: no_database::each_call_of_a_backlog_has_its_own_error_and_deadline;
     at_least_once: no_database::each_record_is_handled_or_in_the_letter_topic;
     in_memory: no_database::local_service_keeps_its_offsets_in_memory;
     deployment: no_database::deployment_repeats_no_effect;
@@ -68,9 +71,7 @@ groups! { $
     batches: deadline::slow_batches_after_a_step_commit_after_one_call;
     blocked_batches: isolation::batches_that_wait_for_a_table_do_not_stop_another_topic;
     timeouts: transactions::handler_has_the_isolation_level_and_the_timeouts_of_its_role;
-    shared_timeouts:
-        transactions::handler_catches_its_own_timeout_but_not_that_of_tenure,
-        transactions::handler_catches_its_own_timeout_of_several_seconds;
+    shared_timeouts: transactions::handler_catches_its_own_timeout_of_several_seconds;
     abandoned: faults::handler_that_outlives_its_transaction_is_abandoned;
     pooler: queued::failing_write_blames_only_its_record_behind_a_pooler;
     settings: settings::ignored_kafka_property_and_misspelled_variable_are_logged;
@@ -89,7 +90,7 @@ groups! { $
         isolation::hanging_step_does_not_stop_other_partitions,
         isolation::backlog_runs_concurrently_after_a_step_failed;
     counters:
-        isolation::first_deadlock_ends_the_others,
+        isolation::processes_recover_from_deadlocks,
         isolation::shared_counters_stay_exact_while_the_holder_of_the_serial_lock_is_suspended;
     bounds:
         isolation::locked_table_delays_another_topic_by_at_most_3_s,
@@ -103,13 +104,13 @@ groups! { $
 // share. `latin1` runs there for each client library of Rust and Python, and for each kind of transaction.
 drivers! {
     tokio_postgres(Rust, Postgres):
-        [faults, hangs, letters, opinions, rejecting_release, hanging_release, crashing_release, opt_out, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters, repeats],
+        [faults, turns, hangs, letters, opinions, rejecting_release, hanging_release, crashing_release, opt_out, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters, repeats],
         full [verdict_time, bounds, long_outages, programs, pooled_programs, statistics];
     tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts, abandoned, latin1], full [partitions, bounds, programs, pooled_programs, statistics];
     tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler, latin1], full [abandoned, partitions, counters, bounds, programs, pooled_programs, statistics];
     sqlx_postgres(Rust, Postgres): [faults, runs_behind_a_pooler, read_only, deadlines, latin1, interruptions], full [runs, local, slow, batches, timeouts, partitions, counters, programs, pooled_programs, statistics];
     sqlx_postgres_shared(Rust, Postgres): [faults], full [latin1, partitions, programs, pooled_programs, statistics];
-    sqlx_mysql(Rust, Mysql): [faults, letters, local, slow, deadlines, interruptions], full [batches, programs];
+    sqlx_mysql(Rust, Mysql): [faults, turns, letters, local, slow, deadlines, interruptions], full [batches, programs];
     sqlx_mysql_shared(Rust, Mysql): [faults], full [programs];
     rusqlite(Rust, Sqlite): [faults, hangs, letters, local], full [programs];
     rusqlite_shared(Rust, Sqlite): [faults], full [programs];
@@ -122,10 +123,10 @@ drivers! {
     sqlx09(Rust, Postgres): [faults, adapter], full [runs, deadlines, interruptions, read_only, programs, pooled_programs, statistics];
 
     psycopg(Python, Postgres):
-        [faults, letters, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions, repeats, statistics],
+        [faults, turns, letters, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions, repeats, statistics],
         full [hangs, verdict_time, rejecting_release, hanging_release, takeover_behind_a_pooler, batches, blocked_batches, counters, bounds, long_outages, programs, pooled_programs];
     psycopg_shared(Python, Postgres): [faults, abandoned], full [shared_timeouts, latin1, partitions, bounds, programs, pooled_programs, statistics];
-    psycopg_async(Python, Postgres): [faults, deadlines, runs_behind_a_pooler], full [runs, slow, interruptions, timeouts, latin1, partitions, counters, bounds, programs, pooled_programs, statistics];
+    psycopg_async(Python, Postgres): [faults, turns, deadlines, runs_behind_a_pooler], full [runs, slow, interruptions, timeouts, latin1, partitions, counters, bounds, programs, pooled_programs, statistics];
     psycopg_queued(Python, Postgres): [faults, pooler, latin1], full [abandoned, partitions, counters, bounds, programs, pooled_programs, statistics];
     psycopg_async_queued(Python, Postgres): [faults, pooler], full [latin1, partitions, counters, programs, pooled_programs, statistics];
     asyncpg_queued(Python, Postgres): [faults, pooler], full [latin1, partitions, counters, programs, pooled_programs, statistics];
@@ -149,7 +150,7 @@ drivers! {
     asyncpg_pool(Python, Postgres): [], full [silent_pool, programs, pooled_programs, statistics];
     django_pool(Python, Postgres): [], full [silent_pool, programs, pooled_programs, statistics];
 
-    jdbc(Java, Postgres): [faults, letters, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions, silence, repeats, pooled_programs, statistics], full [hangs, batches, blocked_batches, settings, latin1, partitions, counters, long_outages, programs];
+    jdbc(Java, Postgres): [faults, turns, letters, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions, silence, repeats, pooled_programs, statistics], full [hangs, batches, blocked_batches, settings, latin1, partitions, counters, long_outages, programs];
     jdbc_shared(Java, Postgres): [faults], full [latin1, partitions, programs, pooled_programs, statistics];
 
     spring_jdbc(Java, Postgres): [faults, runs], full [runs_behind_a_pooler, local, timeouts, latin1, partitions, counters, programs, pooled_programs, statistics];
@@ -158,10 +159,10 @@ drivers! {
     spring_tenure_listener(Java, Postgres): [faults], full [programs, pooled_programs, statistics];
 
     // Their handlers write to PostgreSQL as to any other system.
-    rust_no_database(Rust, Postgres): [at_least_once, in_memory, deployment, blocked], full [verdict, slow, batches, settings, repeats];
-    psycopg_no_database(Python, Postgres): [at_least_once], full [threads, in_memory, deployment, verdict, slow, settings, repeats];
-    psycopg_async_no_database(Python, Postgres): [], full [at_least_once, in_memory, deployment, threads, slow];
-    jdbc_no_database(Java, Postgres): [at_least_once], full [in_memory, deployment, threads, verdict, slow, batches, settings, repeats];
-    spring_kafka_listener_no_database(Java, Postgres): [at_least_once], full [in_memory, deployment, verdict, slow, repeats];
+    rust_no_database(Rust, Postgres): [at_least_once, turns, own_errors, in_memory, deployment, blocked], full [verdict, slow, batches, settings, repeats];
+    psycopg_no_database(Python, Postgres): [at_least_once, turns, own_errors], full [threads, in_memory, deployment, verdict, slow, settings, repeats];
+    psycopg_async_no_database(Python, Postgres): [turns, own_errors], full [at_least_once, in_memory, deployment, threads, slow];
+    jdbc_no_database(Java, Postgres): [at_least_once, turns, own_errors], full [in_memory, deployment, threads, verdict, slow, batches, settings, repeats];
+    spring_kafka_listener_no_database(Java, Postgres): [at_least_once, own_errors], full [in_memory, deployment, verdict, slow, repeats];
     spring_tenure_listener_no_database(Java, Postgres): [], full [at_least_once, in_memory, deployment];
 }

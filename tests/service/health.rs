@@ -11,7 +11,7 @@ use rdkafka::ClientConfig;
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use tenure_harness::apart;
-use tenure_harness::pipeline::driver::Driver;
+use tenure_harness::pipeline::driver::{Driver, PARALLEL};
 use tenure_harness::pipeline::{Database, Outcome, Pipeline, Script, Stage, Worker};
 use tenure_harness::servers::python::Package;
 use tenure_harness::servers::{Kafka, kafka, require};
@@ -295,7 +295,8 @@ fn dead_letter_flood(incident: &Incident) {
 
 fn hanging_handler(incident: &Incident) {
     let Incident { pipeline, .. } = incident;
-    let variables = [("TENURE_CONNECTIONS_MAX", "2"), ("TENURE_SHARED_TRANSACTIONS", "off")];
+    let variables =
+        [PARALLEL, ("TENURE_CONNECTIONS_MAX", "2"), ("TENURE_SHARED_TRANSACTIONS", "off")];
     let worker = incident.start_and_settle(&variables);
     let auditor = incident.audit(pipeline.kafka.bootstrap());
     worker.close_gate("provider");

@@ -30,6 +30,7 @@ mod operating;
 mod opinions;
 mod outages;
 mod parameters;
+mod poll_loop;
 mod pool;
 mod publish;
 mod queued;

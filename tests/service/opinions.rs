@@ -10,6 +10,7 @@ use tenure::prelude::*;
 use tenure::{retry_after, skip};
 use tenure_harness::cluster::{Cluster, SHORT_LENGTHS};
 use tenure_harness::pipeline::Pipeline;
+use tenure_harness::pipeline::driver::PARALLEL;
 
 use crate::embedded::{BILLS, Embed, Running, bills_pipeline, eventually, start};
 use crate::members::settle;
@@ -216,8 +217,11 @@ fn planned_move_waits_for_a_call_beyond_the_drain_deadline_but_a_pause_does_not(
     assert!(changed.status.success(), "{changed:?}");
     let release = Arc::<Release>::default();
     let member = |name| {
-        let service =
-            pipeline.service::<Tx>(&[("TENURE_CLIENT_NAME", name), ("TENURE_TAKEOVER", "fence")]);
+        let service = pipeline.service::<Tx>(&[
+            PARALLEL,
+            ("TENURE_CLIENT_NAME", name),
+            ("TENURE_TAKEOVER", "fence"),
+        ]);
         start(service.with_state(Arc::clone(&release)).on(pipeline.name.as_str(), wait))
     };
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tenure::postgres_sqlx::sqlx::postgres::PgPoolOptions;
 use tenure::postgres_sqlx::{PostgresSettings, SqlxSink, Tx};
 use tenure::prelude::*;
+use tenure_harness::pipeline::driver::PARALLEL;
 use tokio::sync::RwLock;
 
 use crate::drill::bill_with_sqlx;
@@ -51,7 +52,8 @@ fn service_uses_half_of_the_applications_pool_unless_its_share_is_set() {
 
         let gate = Arc::new(Gate::default());
         let closed = gate.lock.blocking_write();
-        let service = pipeline.service(&[("TENURE_CONNECTIONS_MAX", setting)]).sink(sink.clone());
+        let service =
+            pipeline.service(&[PARALLEL, ("TENURE_CONNECTIONS_MAX", setting)]).sink(sink.clone());
         let running = start(service.with_state(Arc::clone(&gate)).on(topic, blocked));
 
         // Calls beyond the limit get time to start.

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use tenure::postgres::Tx;
 use tenure::prelude::*;
 use tenure::testing::Drill;
+use tenure_harness::pipeline::driver::PARALLEL;
 
 use crate::embedded::{Embed, RUNTIME, bill, bills_database, bills_pipeline, start};
 
@@ -145,8 +146,8 @@ fn sum_of_40_ones(setup: &str, variables: &[(&str, &str)]) -> Option<String> {
 }
 
 #[test]
-fn one_at_a_time_loses_no_update() {
-    let Some(sum) = sum_of_40_ones("SELECT", &[("TENURE_ONE_AT_A_TIME", "on")]) else { return };
+fn default_service_loses_no_update() {
+    let Some(sum) = sum_of_40_ones("SELECT", &[]) else { return };
     assert_eq!(sum, "40");
 }
 
@@ -155,7 +156,7 @@ fn serialization_failures_on_one_row_are_repeated_until_all_records_commit() {
     let setup = "DO $$ BEGIN
         EXECUTE format('ALTER DATABASE %I SET default_transaction_isolation = serializable', current_database());
     END $$";
-    let Some(sum) = sum_of_40_ones(setup, &[]) else { return };
+    let Some(sum) = sum_of_40_ones(setup, &[PARALLEL]) else { return };
     assert_eq!(sum, "40");
 }
 

@@ -1,7 +1,5 @@
 //! A handler that ends its transaction where Tenure cannot prevent it is reported, and its rows do not multiply.
 
-mod cancelled;
-
 use std::time::Duration;
 
 use tenure::postgres::Tx;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tenure::backend::{Decision, Delivery, Entry, ForeignCallbacks, Value, resume_here};
+use tenure::backend::{Decision, Delivery, Entry, ForeignCallbacks, Run, Value, resume_here};
 use tenure_sink_postgres::statements::{Link, Rows, Terms, Watch};
 use tokio::sync::{Notify, oneshot};
 
@@ -23,6 +23,8 @@ pub enum Command {
     /// Decodes records of one topic, up to the first failure that is no decision. The lane has no connection.
     Decode(usize, Vec<Arc<Delivery>>),
     /// Calls the handler of one topic. An entry may come again, and each call must get unused values.
+    ///
+    /// The call for a single message, including a decoder that has not run yet, follows [`Call::start_call`].
     Handle(usize, Vec<Entry>),
     /// Sends the writes that handlers have queued, and fails like a handler.
     Flush,
@@ -55,6 +57,8 @@ pub struct Call {
     pub(crate) open: Option<Arc<Open>>,
     /// `None` for a command that concerns no transaction.
     pub(crate) callbacks: Option<Arc<ForeignCallbacks>>,
+    /// Set if the lane calls a handler of single messages that has no database.
+    pub(crate) run: Option<Arc<Run>>,
     pub(crate) unfenced: Range<u32>,
     pub(crate) response: oneshot::Sender<Result<Reply, Failure>>,
 }
@@ -67,6 +71,12 @@ pub(crate) struct Open {
 }
 
 impl Call {
+    /// Starts the call for the next message. If it returns false, the lane responds without handling the rest.
+    #[must_use]
+    pub fn start_call(&self) -> bool {
+        self.run.as_ref().is_none_or(|run| run.start_call())
+    }
+
     /// Whether the transaction of a [`Command::Handle`] may contain more than one message.
     #[must_use]
     pub fn is_shared(&self) -> bool {
@@ -103,6 +113,9 @@ impl Call {
         if let Some(callbacks) = &self.callbacks {
             callbacks.set_pending(count);
         }
+
+        // The callbacks of a record precede the call of the next.
+        self.run.iter().for_each(|run| run.stop());
     }
 
     /// Reports that a callback has failed, which the binding logs.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tenure::Settings;
-use tenure::backend::ForeignCallbacks;
+use tenure::backend::{ForeignCallbacks, Run};
 use tenure::sdk::sink::{Activity, Claim, IdleLimit, OwnPool, Reconnect, SinkError};
 use tenure_sink_postgres::statements::RELEASE_LOCKS;
 use tokio::runtime::Handle;
@@ -115,6 +115,7 @@ impl Lanes {
             is_reusable: true,
             running: Running::Other,
             callbacks: Arc::default(),
+            run: None,
         }
     }
 
@@ -203,6 +204,7 @@ pub(crate) struct Lane {
     is_reusable: bool,
     running: Running,
     callbacks: Arc<ForeignCallbacks>,
+    run: Option<Arc<Run>>,
 }
 
 /// The kind of a lane's running command.
@@ -252,6 +254,12 @@ impl Lane {
         self.permits.claim = claim;
     }
 
+    /// Makes each call of a handler start through `run`.
+    pub(crate) fn in_run(mut self, run: Option<Arc<Run>>) -> Self {
+        self.run = run;
+        self
+    }
+
     pub(crate) fn activity(&self) -> Arc<dyn Activity> {
         Arc::new(LaneActivity { mailbox: Arc::clone(&self.pool.mailbox), id: self.started.id })
     }
@@ -274,8 +282,11 @@ impl Lane {
         self.is_reusable = false;
         self.running = Running::of(&command);
         let callbacks = Some(Arc::clone(&self.callbacks));
-        let response =
-            self.pool.mailbox.send_within(self.started.id, open, callbacks, command).await;
+        let response = self
+            .pool
+            .mailbox
+            .send_within(self.started.id, open, callbacks, self.run.clone(), command)
+            .await;
         let response = response.map_err(|_| Failure::new("the call was interrupted"))?;
         self.running = Running::Other;
         self.is_reusable = true;

@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use tenure::backend::ForeignCallbacks;
+use tenure::backend::{ForeignCallbacks, Run};
 use tokio::sync::oneshot;
 
 use crate::call::{Call, Command, Failure, Open, Reply};
@@ -72,19 +72,20 @@ impl Mailbox {
         lane: u64,
         command: Command,
     ) -> oneshot::Receiver<Result<Reply, Failure>> {
-        self.send_within(lane, None, None, command)
+        self.send_within(lane, None, None, None, command)
     }
 
-    /// As [`Mailbox::send`], in a transaction that may be `open`.
+    /// As [`Mailbox::send`], in a transaction that may be `open`, or in a `run`.
     pub(crate) fn send_within(
         &self,
         lane: u64,
         open: Option<Arc<Open>>,
         callbacks: Option<Arc<ForeignCallbacks>>,
+        run: Option<Arc<Run>>,
         command: Command,
     ) -> oneshot::Receiver<Result<Reply, Failure>> {
         let (response, received) = oneshot::channel();
-        let call = Call { lane, command, open, callbacks, unfenced: 0..0, response };
+        let call = Call { lane, command, open, callbacks, run, unfenced: 0..0, response };
 
         // A busy lane does not read its inbox.
         let is_for_busy_lane = matches!(call.command, Command::Close | Command::IsWaiting);

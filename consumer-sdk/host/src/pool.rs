@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 use regex::bytes::RegexSetBuilder;
-use tenure::backend::pool_share;
+use tenure::backend::{CallLimit, pool_share};
 use tenure::sdk::model::TopicName;
-use tenure::sdk::sink::{CallLimit, PoolBudget};
+use tenure::sdk::sink::PoolBudget;
 use tokio::sync::Semaphore;
 
 /// The pools that services use, by the number that the binding has given them.
@@ -32,6 +32,8 @@ pub fn share_of_pool(wanted: Option<u16>, size: u16, default_max: u16) -> Result
 pub(crate) struct Terms {
     pub(crate) pool: Option<u64>,
     pub(crate) limits: Vec<CallLimit>,
+    /// The names and patterns of `limits`.
+    pub(crate) limited: Vec<String>,
 }
 
 impl Terms {
@@ -50,6 +52,7 @@ impl Terms {
 
         let selects = Arc::new(move |topic: &TopicName| topics.is_match(topic.as_str().as_bytes()));
         self.limits.push(CallLimit { count: count.into(), selects });
+        self.limited.extend_from_slice(names);
         Ok(())
     }
 }
@@ -78,25 +81,15 @@ impl Pool {
 
 #[cfg(test)]
 mod tests {
-    use tenure::sdk::sink::Purpose;
-
     use super::*;
 
     #[test]
     fn limit_applies_to_its_names_and_patterns_together() {
         let mut terms = Terms::default();
         terms.limit_calls(1, &["a.b".into(), "^x+$".into()]).unwrap();
-        let share = Pool::find(None, 1).budget.join(8, terms.limits);
-        let request = |name: &str| share.request(name.parse().ok(), Purpose::Call);
+        let selects = |name: &str| (terms.limits[0].selects)(&name.parse().unwrap());
 
-        let first = request("a.b");
-        assert_eq!(
-            ["a.b", "xx", "a-b", "a.bc"].map(|name| request(name).is_granted()),
-            [false, false, true, true]
-        );
-
-        drop(first);
-        assert!(request("xx").is_granted());
+        assert_eq!(["a.b", "xx", "a-b", "a.bc"].map(selects), [true, true, false, false]);
     }
 
     #[test]

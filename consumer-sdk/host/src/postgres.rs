@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use crate::call::{Command, Failure, Open, Reply};
 use crate::host::Context;
 use crate::lanes::{Lane, Lanes};
-use crate::pool::{Pool, Terms};
+use crate::pool::Pool;
 use crate::route::user_error;
 
 /// Overrides the defaults of the user's pool. Fails on a standby.
@@ -35,8 +35,8 @@ const WARMING_MAX: usize = 4;
 /// The SQLSTATEs in the session of a role that has been revoked or dropped.
 const REVOKED: [&str; 2] = ["42501", "42704"];
 
-const IDLE_FIX: &str = "; if the handler pauses between statements, move that work to a `before` step, raise \
-     TENURE_IDLE_IN_TRANSACTION_TIMEOUT, or let it not share transactions";
+const IDLE_FIX: &str = "; if the handler pauses between statements, move that work to a `before` step, or raise \
+     TENURE_IDLE_IN_TRANSACTION_TIMEOUT";
 
 const TRANSACTION_FIX: &str =
     "; move slow work to a `before` step, or raise the role's transaction_timeout";
@@ -63,7 +63,7 @@ impl Postgres {
         context: &Context,
         settings: &Settings,
         is_pool: bool,
-        terms: Option<&Terms>,
+        pool: Option<u64>,
     ) -> Result<Self, SinkError> {
         // A second lane would connect on demand, when handlers may have emptied the pool.
         let handler_count = handler_connections(settings.connections_max.into());
@@ -76,12 +76,11 @@ impl Postgres {
             reconnect.follow_user(&settings.database_login);
         }
 
-        let terms = terms.cloned().unwrap_or_default();
-        let pool = Pool::find(terms.pool, reserved_count);
+        let pool = Pool::find(pool, reserved_count);
         Ok(Self {
             reserved: Lanes::limited(context, settings, &pool.reserved, reserved_count, reconnect),
             handlers: Lanes::connected(context, settings, handler_count, reconnect),
-            share: pool.budget.join(settings.connections_max.into(), terms.limits),
+            share: pool.budget.join(settings.connections_max.into()),
             _pool: pool,
             connect_timeout: statements.settings().connect_timeout
                 + settings.database_login.timeout(),

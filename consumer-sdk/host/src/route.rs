@@ -24,6 +24,8 @@ pub(crate) struct LaneRoute<X> {
     pub(crate) call: Caller<X>,
     pub(crate) conditions: Vec<Condition>,
     pub(crate) accepts_tombstones: bool,
+    /// Whether the handler's lane decodes each record just before its call, as a poll loop does.
+    pub(crate) decodes_in_call: bool,
     pub(crate) takes_batches: bool,
     pub(crate) sharing: Sharing,
     pub(crate) deadline: Option<Duration>,
@@ -72,8 +74,9 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
         records: &'a [Arc<Delivery>],
     ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>> {
         Box::pin(async move {
-            if records.is_empty() {
-                return Vec::new();
+            if records.is_empty() || self.decodes_in_call {
+                let undecoded: Value = Arc::new(());
+                return records.iter().map(|_| Ok(Arc::clone(&undecoded))).collect();
             }
 
             match self.decode_together(records).await {
@@ -117,6 +120,10 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
         &self.sharing
     }
 
+    fn shares(&self) -> bool {
+        self.sharing.is_shared()
+    }
+
     fn own_deadline(&self) -> Option<Duration> {
         self.deadline
     }
@@ -127,6 +134,12 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
         entries: Vec<Entry>,
     ) -> BoxFuture<'a, Result<(), BoxError>> {
         Box::pin(async move {
+            let run = tx.run().cloned();
+            if run.as_ref().is_some_and(|run| run.has_ended()) {
+                return Ok(());
+            }
+            let earlier_count = run.as_ref().map_or(0, |run| run.started_count());
+
             let records = Vec::from_iter(entries.iter().map(|entry| Arc::clone(&entry.record)));
             records.iter().for_each(|record| record.note_call());
 
@@ -137,8 +150,10 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
                 user_error(failure)
             })?;
 
+            // A run ends with the first call that has callbacks.
+            let called_count = run.map_or(0, |run| run.started_count() - earlier_count);
             if let Some(callbacks) = reply.callbacks {
-                records[0].track_callbacks(callbacks);
+                records[called_count.saturating_sub(1)].track_callbacks(callbacks);
             }
             Ok(())
         })

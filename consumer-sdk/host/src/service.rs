@@ -4,8 +4,8 @@ use std::time::Duration;
 use std::{io, slice};
 
 use anyhow::{Result, bail, ensure};
-use tenure::backend::{Condition, Deadline, Home, Sharing, maintain_metrics};
-use tenure::sdk::sink::{CallLimit, FenceStore};
+use tenure::backend::{CallLimit, Condition, Deadline, Home, Sharing, maintain_metrics};
+use tenure::sdk::sink::FenceStore;
 use tenure::testing::Drill;
 use tenure::{NoTx, Service, Settings, Transaction};
 
@@ -57,7 +57,7 @@ pub struct Plan {
     topics: Vec<Topic>,
     outputs: Vec<String>,
     leaves_when_stalled: bool,
-    terms: Option<Terms>,
+    terms: Terms,
 }
 
 #[derive(Clone)]
@@ -65,6 +65,7 @@ struct Topic {
     name: String,
     conditions: Vec<Condition>,
     accepts_tombstones: bool,
+    may_decode_in_call: bool,
     takes_batches: bool,
     shares: Option<bool>,
     concurrency: Option<u16>,
@@ -74,7 +75,7 @@ struct Topic {
 impl Plan {
     /// Creates a plan without topics. The `schema` scripts run at startup.
     #[must_use]
-    pub const fn new(settings: Settings, store: Store, schema: Vec<String>) -> Self {
+    pub fn new(settings: Settings, store: Store, schema: Vec<String>) -> Self {
         Self {
             settings,
             store,
@@ -82,7 +83,7 @@ impl Plan {
             topics: Vec::new(),
             outputs: Vec::new(),
             leaves_when_stalled: false,
-            terms: None,
+            terms: Terms::default(),
         }
     }
 
@@ -99,6 +100,7 @@ impl Plan {
             name,
             conditions,
             accepts_tombstones: false,
+            may_decode_in_call: true,
             takes_batches,
             shares,
             concurrency,
@@ -113,6 +115,13 @@ impl Plan {
         }
     }
 
+    /// Declares that the decoder of the handler that was added last cannot run on that handler's lane.
+    pub fn decode_separately(&mut self) {
+        if let Some(topic) = self.topics.last_mut() {
+            topic.may_decode_in_call = false;
+        }
+    }
+
     /// Sets the deadline of the handler that was added last.
     pub fn set_deadline(&mut self, deadline: Duration) {
         if let Some(topic) = self.topics.last_mut() {
@@ -123,17 +132,17 @@ impl Plan {
     /// Makes the service share one budget and one reserved connection with all others that have the same `pool`.
     ///
     /// The binding must lend that connection to whichever lane runs a [`Command::Run`](crate::Command::Run).
-    pub fn share_pool(&mut self, pool: u64) {
-        self.terms.get_or_insert_default().pool = Some(pool);
+    pub const fn share_pool(&mut self, pool: u64) {
+        self.terms.pool = Some(pool);
     }
 
-    /// Runs at most `count` calls of `topics` at once, except on SQLite. These are names or patterns of handlers.
+    /// Runs up to `count` calls of `topics` at once, beside the service's other calls. These are names or patterns of handlers.
     ///
     /// # Errors
     ///
     /// If a pattern is invalid.
     pub fn limit_calls(&mut self, count: u16, topics: &[String]) -> Result<()> {
-        self.terms.get_or_insert_default().limit_calls(count, topics)
+        self.terms.limit_calls(count, topics)
     }
 
     /// Allows publishing to a topic.
@@ -198,8 +207,8 @@ impl Plan {
             (Store::Postgres | Store::PostgresPool, task) => {
                 let is_pool = matches!(self.store, Store::PostgresPool);
                 // The owners of a drill keep their transactions open while the next one runs.
-                let terms = self.terms.as_ref().filter(|_| matches!(task, Task::Run));
-                let sink = Postgres::new(context, &self.settings, is_pool, terms)?;
+                let pool = self.terms.pool.filter(|_| matches!(task, Task::Run));
+                let sink = Postgres::new(context, &self.settings, is_pool, pool)?;
                 let call: Caller<postgres::Tx> = |tx, _, command| Box::pin(tx.call(command));
                 Box::pin(on_database(self.service(sink, call, context), task, context)).await
             }
@@ -209,10 +218,11 @@ impl Plan {
                 Box::pin(on_database(self.service(sink, call, context), task, context)).await
             }
             (Store::Coordinator, Task::Run) => {
-                let call: Caller<NoTx> = |_, lanes, command| {
-                    Box::pin(async move { lanes.acquire().await.call(command).await })
+                let call: Caller<NoTx> = |tx, lanes, command| {
+                    let run = tx.run().cloned();
+                    Box::pin(async move { lanes.acquire().await.in_run(run).call(command).await })
                 };
-                let limits = self.limits_without_pool()?;
+                let limits = self.lane_limits()?;
                 run(self.service((), call, context).limit_calls(limits), context).await
             }
             (Store::Coordinator, _) => {
@@ -221,11 +231,13 @@ impl Plan {
         }
     }
 
-    /// The user's limits, and then each handler's lanes. The wait for a lane must not count towards the deadline of a call.
-    fn limits_without_pool(&self) -> Result<Vec<CallLimit>> {
-        let mut terms = self.terms.clone().unwrap_or_default();
-        for topic in &self.topics {
-            terms.limit_calls(self.settings.connections_max, slice::from_ref(&topic.name))?;
+    /// Limits each handler whose calls may overlap to its lanes. The wait for a lane must not count towards a deadline.
+    fn lane_limits(&self) -> Result<Vec<CallLimit>> {
+        let mut terms = Terms::default();
+        for Topic { name, .. } in &self.topics {
+            if self.settings.parallel_partitions || self.terms.limited.contains(name) {
+                terms.limit_calls(self.settings.connections_max, slice::from_ref(name))?;
+            }
         }
         Ok(terms.limits)
     }
@@ -237,7 +249,9 @@ impl Plan {
         context: &Context,
     ) -> Service<X> {
         let lane_count = self.settings.connections_max;
-        let mut service = Service::new(self.settings.clone()).sink(sink);
+        let mut service =
+            Service::new(self.settings.clone()).sink(sink).limit_calls(self.terms.limits);
+        let has_runs = matches!(self.store, Store::Coordinator);
 
         for (index, topic) in self.topics.into_iter().enumerate() {
             let Topic { name, conditions, takes_batches, shares, concurrency, deadline, .. } =
@@ -247,6 +261,10 @@ impl Plan {
                 conditions,
                 accepts_tombstones: topic.accepts_tombstones,
                 call,
+                decodes_in_call: has_runs
+                    && topic.may_decode_in_call
+                    && !takes_batches
+                    && concurrency.is_none(),
                 takes_batches,
                 sharing: Sharing::new(shares, takes_batches, &self.settings),
                 deadline,

@@ -155,6 +155,13 @@ pub(crate) fn abandon_all(released: &Released) {
     PENDING.lock().retain(|_, pending| !Arc::ptr_eq(&pending.released, released));
 }
 
+/// Writes nothing if the call for the next message may start, so that Java allocates nothing.
+pub(crate) fn start_call(id: i64, out: &mut Writer) {
+    if !PENDING.lock().get(&id).is_some_and(|pending| pending.call.start_call()) {
+        out.flag(false);
+    }
+}
+
 pub(crate) fn is_imposed(id: i64, input: &mut Reader<'_>) -> bool {
     let sqlstate = input.text();
     let took = Duration::from_nanos(input.long().unsigned_abs());

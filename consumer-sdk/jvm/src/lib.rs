@@ -43,6 +43,7 @@ mod operation {
     pub(super) const IS_NEW_TRACEBACK: i32 = 20;
     pub(super) const NOTE_UNFENCED: i32 = 21;
     pub(super) const NOTE_ABSORBED: i32 = 22;
+    pub(super) const START_CALL: i32 = 23;
 }
 
 /// Performs an operation on the task, call or pool `id`.
@@ -59,6 +60,7 @@ fn perform(operation: i32, id: i64, request: &mut Reader<'_>, response: &mut Wri
         operation::STATUS => task::write_status(id, response),
         operation::RESPOND => call::respond(id, request, response),
         operation::ABANDON => call::abandon(id),
+        operation::START_CALL => call::start_call(id, response),
         operation::IS_IMPOSED => response.flag(call::is_imposed(id, request)),
         operation::NOTE_CALLBACK => call::note_callback(id),
         operation::CLASSIFY => call::classify(request, response),

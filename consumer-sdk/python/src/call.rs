@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use pyo3::prelude::*;
-use pyo3::types::PyBytes;
 use tenure::backend::{Decision, Delivery, Entry, Value};
 use tenure::sdk::source::Record;
 use tenure_host::{Command, Failure, Reply};
@@ -140,49 +139,31 @@ impl Call {
         records.iter().map(message).collect()
     }
 
-    /// What the lanes returned for `decode`.
-    fn values(&self, py: Python<'_>) -> Vec<Option<Py<PyAny>>> {
-        let share = |entry| Some(decoded(entry)?.lock().ok()?.as_ref()?.clone_ref(py));
-        self.entries().iter().map(share).collect()
+    fn start_call(&self) -> bool {
+        self.pending.as_ref().is_some_and(tenure_host::Call::start_call)
     }
 
-    /// As `values`, but each only once. Later calls get `used` in its place.
-    fn take_values(&self, used: &Bound<'_, PyAny>) -> Vec<Py<PyAny>> {
-        let take = |entry| decoded(entry)?.lock().ok()?.take();
-        let values = self.entries().iter().map(take);
-        values.map(|value| value.unwrap_or_else(|| used.clone().unbind())).collect()
-    }
-
-    /// What the lanes returned for `before`.
-    fn results(&self) -> Vec<Option<&Py<PyAny>>> {
-        self.entries().iter().map(|entry| entry.before.as_ref()?.downcast_ref()).collect()
-    }
-
-    /// Combines the records with their payloads, decoded values and `before` results.
-    fn take_messages(
-        &mut self,
-        py: Python<'_>,
-        payloads: Vec<Option<Py<PyBytes>>>,
-        values: Vec<Py<PyAny>>,
-        results: Vec<Option<Py<PyAny>>>,
-    ) -> Vec<Message> {
-        let counts = [payloads.len(), values.len(), results.len()];
-        assert_eq!(counts, [self.entries().len(); 3], "one per record");
-        let mut messages = Vec::with_capacity(values.len());
-        let mut parts = payloads.into_iter().zip(values).zip(results);
+    /// The records with what the lanes returned for `decode` and `before`.
+    ///
+    /// A value is `used` if there is none. With `takes_values`, so it is for all later calls.
+    fn take_messages(&mut self, used: &Bound<'_, PyAny>, takes_values: bool) -> Vec<Message> {
+        let py = used.py();
+        let value_of = |entry: &Entry| {
+            let mut kept = entry.value.downcast_ref::<Decoded>()?.lock().ok()?;
+            if takes_values { kept.take() } else { Some(kept.as_ref()?.clone_ref(py)) }
+        };
+        let mut messages = Vec::with_capacity(self.entries().len());
 
         let partition = |entry: &Entry| entry.record.partition;
         for entries in self.entries().chunk_by(|one, other| partition(one) == partition(other)) {
             let first = &entries[0].record;
             let topic = Topic::of(py, first, Some(first.grant()));
-            for (entry, ((payload, value), before)) in entries.iter().zip(&mut parts) {
-                messages.push(topic.message(
-                    &entry.record,
-                    entry.record.attempt(),
-                    payload,
-                    value,
-                    before,
-                ));
+            for entry @ Entry { record, before, .. } in entries {
+                let payload = bytes(py, record.value.as_deref());
+                let value = value_of(entry).unwrap_or_else(|| used.clone().unbind());
+                let before = before.as_ref().and_then(|before| before.downcast_ref::<Py<PyAny>>());
+                let before = before.map(|before| before.clone_ref(py));
+                messages.push(topic.message(record, record.attempt(), payload, value, before));
             }
         }
 
@@ -258,10 +239,6 @@ impl Call {
         failure.is_pool_timeout = is_pool_timeout;
         self.respond(Err(failure));
     }
-}
-
-fn decoded(entry: &Entry) -> Option<&Decoded> {
-    entry.value.downcast_ref()
 }
 
 #[pyfunction]

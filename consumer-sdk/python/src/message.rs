@@ -115,6 +115,29 @@ impl Message {
     }
 }
 
+/// Returns the record of `message` with another value and another result of the `before` step.
+#[pyfunction]
+pub(crate) fn with_fields(
+    py: Python<'_>,
+    message: &Message,
+    value: Py<PyAny>,
+    before: Option<Py<PyAny>>,
+) -> Message {
+    let share = |bytes: &Bytes| bytes.as_ref().map(|bytes| bytes.clone_ref(py));
+    Message {
+        value,
+        before,
+        payload: share(&message.payload),
+        key: share(&message.key),
+        headers: message.headers.iter().map(|(name, value)| (name.clone(), share(value))).collect(),
+        topic: message.topic.clone_ref(py),
+        topic_id: message.topic_id.clone_ref(py),
+        resource: message.resource.clone_ref(py),
+        token: message.token.as_ref().map(|token| token.clone_ref(py)),
+        ..*message
+    }
+}
+
 /// The strings that consecutive messages of a partition share.
 pub(crate) struct Topic<'py> {
     name: Bound<'py, PyString>,

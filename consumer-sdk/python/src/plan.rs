@@ -58,6 +58,10 @@ impl Plan {
         self.0.accept_tombstones();
     }
 
+    fn decode_separately(&mut self) {
+        self.0.decode_separately();
+    }
+
     fn add_output(&mut self, topic: String) {
         self.0.add_output(topic);
     }

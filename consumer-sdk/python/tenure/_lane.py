@@ -5,6 +5,7 @@ import contextvars
 import logging
 import os
 import threading
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -17,10 +18,10 @@ from ._drivers.checkout import is_pool_timeout
 from ._errors import HAS_BEGUN, Diagnosis, decision_of, describe, ungroup
 from ._log import log, log_failed_callback, log_failure, logger
 from ._middleware import Invocation, Middleware, around
-from ._native import Call, Error, Inbox, Message, is_transient
+from ._native import Call, Error, Inbox, Message, is_transient, with_fields
 from ._queue import Queue
 from ._retained import USED
-from ._route import Route, with_fields
+from ._route import Route
 from ._step import Step
 from ._wires import Rows, diagnose, resolve
 
@@ -33,6 +34,9 @@ Described = tuple[str, tuple[str, float] | None, str | None, str | None, str | N
 ACTIVE_TRANSACTION = "25001"
 SERIALIZATION_FAILURE = "40001"
 
+# Async handlers that never wait let the event loop's other tasks run this often.
+YIELD_SECONDS = 0.002
+
 STEP_NAMES = {"handle": "handler", "flush": "handler", "before": "before step", "decode": "decoder"}
 
 
@@ -41,7 +45,7 @@ class Program(NamedTuple):
 
     group: str
     routes: Sequence[Route]
-    middleware: Sequence[Middleware]
+    middleware: Callable[[], Sequence[Middleware]]
     driver: Driver
 
 
@@ -62,7 +66,9 @@ class Lane:
         self._unfinished_count = 0
         # The log fields of the running call.
         self._topic = ""
+        self._step_name = ""
         self._position: dict[str, object] = {}
+        self._middleware: Sequence[Middleware] = ()
         self._process = os.getpid()
         self._is_busy = False
         self._is_closing = False
@@ -137,6 +143,7 @@ class Lane:
 
     async def _respond(self, call: Call) -> None:
         self._is_busy = True
+        self._step_name = STEP_NAMES.get(call.kind, "")
         if call.kind != "flush":
             self._topic = call.text
             self._position = {}
@@ -261,7 +268,8 @@ class Lane:
         route = self._program.routes[call.route]
         assert route.before, "Rust knows which topics have the step"
 
-        [message] = await route.messages(call, self._loop)
+        self._middleware = self._program.middleware()
+        message = await route.unused(call, route.take_messages(call)[0], self._loop)
         try:
             result = await self._call_step(message, partial(route.before, message), route.before)
         finally:
@@ -272,6 +280,7 @@ class Lane:
     async def _call_step(
         self, message: Message[Any, Any], work: Callable[[], Awaitable[T]], step: Step
     ) -> T:
+        self._position = {"partition": message.partition, "offset": message.offset}
         call = self._program.driver.around(self._invoke("before", step, [message], work), None)
         result: T = await run_in(self._context.copy(), call)
         return result
@@ -302,28 +311,40 @@ class Lane:
 
     async def _handle(self, call: Call, writes: Queue | None) -> None:
         route = self._program.routes[call.route]
-        messages = await route.messages(call, self._loop)
-        if route.before:
-            messages = [await self._with_unused_result(route, route.before, m) for m in messages]
+        self._middleware = self._program.middleware()
+        kept = route.take_messages(call)
         if route.takes_batches:
+            messages = [await self._unused(call, route, each) for each in kept]
+            only = {"partition": kept[0].partition, "offset": kept[0].offset}
+            self._position = only if len(kept) == 1 else {}
             return await self._call_and_report(call, route, messages, 0)
 
-        for index, message in enumerate(messages):
+        yields_at = time.monotonic() + YIELD_SECONDS
+        for index, each in enumerate(kept):
+            if not call.start_call():
+                break
+
+            self._position = {"partition": each.partition, "offset": each.offset}
             try:
+                message = await self._unused(call, route, each)
                 await self._call_and_report(call, route, [message], index)
                 if writes and writes.is_overdue:
                     await self._flush()
             except Exception as error:
                 if self._position:
-                    where = f"{message.topic}/{message.partition}, offset {message.offset}"
-                    error.add_note(f"at {where}")
+                    error.add_note(f"at {each.topic}/{each.partition}, offset {each.offset}")
                 raise
 
-    async def _with_unused_result(
-        self, route: Route, step: Step, message: Message[Any, Any]
-    ) -> Message[Any, Any]:
+            if self._task and not self._connection and time.monotonic() >= yields_at:
+                await asyncio.sleep(0)
+                yields_at = time.monotonic() + YIELD_SECONDS
+
+    async def _unused(self, call: Call, route: Route, kept: Message[Any, Any]) -> Message[Any, Any]:
         """Runs the `before` step again if an earlier attempt has used a result without a copy."""
-        if message.before is not USED:
+        self._step_name = "decoder"
+        message = await route.unused(call, kept, self._loop)
+        self._step_name = "handler"
+        if not (step := route.before) or message.before is not USED:
             return message
 
         fresh = await route.decoded_again(message, self._loop)
@@ -415,14 +436,11 @@ class Lane:
         work: Callable[[], Awaitable[T]],
     ) -> T:
         """Runs `work` inside the middleware, on the lane of `step`."""
-        first, program = messages[0], self._program
-        if len(messages) == 1:
-            self._position = {"partition": first.partition, "offset": first.offset}
-        if not program.middleware:
+        if not self._middleware:
             return await work()
 
-        invocation = Invocation(kind, program.group, first.topic, tuple(messages))
-        return await around(program.middleware, invocation, step.is_async, work)
+        invocation = Invocation(kind, self._program.group, messages[0].topic, tuple(messages))
+        return await around(self._middleware, invocation, step.is_async, work)
 
     def _check_open(self) -> None:
         self._check_process()
@@ -455,8 +473,8 @@ class Lane:
             message += f"; {HAS_BEGUN}"
         described: Described = (message, decision, *diagnosis)
 
-        if call.kind in STEP_NAMES and not decision and not self._is_closing:
-            failure = f"the {STEP_NAMES[call.kind]} of {self._topic} failed"
+        if self._step_name and not decision and not self._is_closing:
+            failure = f"the {self._step_name} of {self._topic} failed"
             if call.kind == "flush" and self._position:
                 message += " (partition {partition}, offset {offset})".format_map(self._position)
             fields = {"group": self._program.group, "topic": self._topic, **self._position}

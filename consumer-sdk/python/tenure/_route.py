@@ -8,7 +8,7 @@ from typing import Annotated, Any, Union, get_args, get_origin
 
 from ._custom_decoder import Decoder, custom_decoder
 from ._decoders import decoder_for
-from ._native import Call, Error, Message
+from ._native import Call, Error, Message, with_fields
 from ._retained import USED, Retained
 from ._selection import Selection
 from ._step import Step
@@ -70,28 +70,29 @@ class Route:
             )
         return retained
 
-    async def messages(
-        self, call: Call, loop: asyncio.AbstractEventLoop
-    ) -> list[Message[Any, Any]]:
-        """Returns messages that no other call has seen. A `before` result may be `USED`."""
-        is_repeat = self.is_drilled or call.kind == "before"
+    def take_messages(self, call: Call) -> list[Message[Any, Any]]:
+        """Returns what Rust has kept for each record, which must pass through `unused`."""
+        return call.take_messages(USED, not (self.decoder or self._is_repeat(call)))
+
+    async def unused(
+        self, call: Call, kept: Message[Any, Any], loop: asyncio.AbstractEventLoop
+    ) -> Message[Any, Any]:
+        """Returns a message that no other call has seen. Its `before` result may be `USED`."""
+        is_repeat = self._is_repeat(call)
         take = Retained.copy if is_repeat else Retained.take
-        payloads, results = call.payloads(), [each and take(each) for each in call.results()]
+        result = kept.before and take(kept.before)
 
-        if decode := self._decode:
-            kept = [USED] * len(payloads) if is_repeat else call.take_values(USED)
-            values = [
-                decode(payload) if value is USED else value
-                for payload, value in zip(payloads, kept, strict=True)
-            ]
-            return call.take_messages(payloads, values, results)
+        value = kept.value
+        if self._decode and (is_repeat or value is USED):
+            value = self._decode(kept.payload)
+        elif self.decoder and (value := take(value)) is USED:
+            value = (await self.decoded_again(kept, loop)).value
+        elif self._decode and not self.before:
+            return kept
+        return with_fields(kept, value, result)
 
-        messages = call.take_messages(payloads, list(map(take, call.values())), results)
-        for index, message in enumerate(messages):
-            if message.value is USED:
-                fresh = await self.decoded_again(message, loop)
-                messages[index] = with_fields(message, fresh.value, message.before)
-        return messages
+    def _is_repeat(self, call: Call) -> bool:
+        return self.is_drilled or call.kind == "before"
 
     async def decoded_again(
         self, message: Message[Any, Any], loop: asyncio.AbstractEventLoop
@@ -155,7 +156,3 @@ def _unalias(hint: Any) -> Any:
         given = dict(zip(alias.__type_params__, arguments, strict=False))
         value = value[tuple(given.get(each, Any) for each in value.__parameters__)]
     return _unalias(value)
-
-
-def with_fields(message: Message[Any, Any], value: object, before: object) -> Message[Any, Any]:
-    return Message(value, before, *message.__getnewargs__()[2:])

@@ -578,10 +578,15 @@ class Service:
             plan.add_topic(*route.selection, route.takes_batches, route.shares, route.concurrency)
             if route.accepts_tombstones:
                 plan.accept_tombstones()
+            # It may be async while the handler is not, or the reverse.
+            if route.decoder:
+                plan.decode_separately()
         for topic in self._outputs:
             plan.add_output(topic)
 
-        program = Program(self._group, routes, [*_tracing(), *self._middleware], driver)
+        tracing = _tracing()
+        middleware = list(self._middleware)
+        program = Program(self._group, routes, lambda: [*tracing(), *middleware], driver)
         try:
             with forward_log():
                 # Parsing warns of ignored Kafka properties, and so far nothing was logged.
@@ -591,12 +596,12 @@ class Service:
             await driver.close()
 
 
-def _tracing() -> list[Middleware]:
+def _tracing() -> Callable[[], list[Middleware]]:
     try:
-        from ._tracing import span
+        from ._tracing import middleware
     except ImportError:
-        return []
-    return [span]
+        return list
+    return middleware
 
 
 def block_on(work: Coroutine[Any, Any, T]) -> T:

@@ -1,21 +1,19 @@
 """OpenTelemetry spans that continue the trace of a record."""
 
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager
 from typing import Any
 
 from opentelemetry import context, propagate, trace
 
-from ._middleware import Invocation
+from ._middleware import Invocation, Middleware
 from ._native import Message
 
 tracer = trace.get_tracer("tenure")
 
 
-def span(invocation: Invocation) -> AbstractContextManager[object]:
-    """The span of one message is a child of its producer's span. That of a batch links to them."""
-    if isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
-        return nullcontext()
-    return _Span(invocation)
+def middleware() -> list[Middleware]:
+    """Costs a call nothing until the application has set a tracer provider."""
+    return [] if isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider) else [_Span]
 
 
 def current_headers() -> dict[str, str]:
@@ -26,6 +24,8 @@ def current_headers() -> dict[str, str]:
 
 
 class _Span(AbstractContextManager[None]):
+    """The span of one message is a child of its producer's span. That of a batch links to them."""
+
     def __init__(self, invocation: Invocation) -> None:
         producers = [_producer_context(message) for message in invocation.messages]
         self._parent = producers.pop() if len(producers) == 1 else context.Context()

@@ -12,7 +12,7 @@ pub struct Abilities {
     pub stores_records: bool,
     /// A call holds a connection and locks of a server, so it has a deadline by default.
     pub has_server: bool,
-    /// One transaction can span partitions.
+    /// One call can span partitions.
     pub combines_partitions: bool,
     /// It has an outbox.
     pub publishes: bool,
@@ -24,11 +24,12 @@ impl Abilities {
         rolls_back: false,
         stores_records: false,
         has_server: false,
-        combines_partitions: false,
+        combines_partitions: true,
         publishes: false,
     };
 
-    const SQLITE: Self = Self { rolls_back: true, stores_records: true, ..Self::NONE };
+    const SQLITE: Self =
+        Self { rolls_back: true, stores_records: true, combines_partitions: false, ..Self::NONE };
     const MYSQL: Self = Self { has_server: true, ..Self::SQLITE };
     const POSTGRES: Self = Self { combines_partitions: true, publishes: true, ..Self::MYSQL };
 

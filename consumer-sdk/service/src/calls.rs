@@ -14,6 +14,8 @@ pub(crate) struct Calls(Mutex<State>);
 #[derive(Default)]
 struct State {
     count: usize,
+    /// Of all partitions in the last call.
+    record_count: usize,
     last: LastCall,
     is_database_silent: bool,
     connection_loss: Option<SinkError>,
@@ -41,9 +43,14 @@ enum LastCall {
 pub(crate) struct RunningCall<'a>(&'a Calls);
 
 impl Calls {
-    pub(crate) fn start(&self, activity: Option<Arc<dyn Activity>>) -> RunningCall<'_> {
+    pub(crate) fn start(
+        &self,
+        activity: Option<Arc<dyn Activity>>,
+        record_count: usize,
+    ) -> RunningCall<'_> {
         let mut state = self.0.lock();
         state.count += 1;
+        state.record_count = record_count;
         state.is_database_silent = false;
         state.connection_loss = None;
         state.inspected_since = None;
@@ -51,9 +58,21 @@ impl Calls {
         RunningCall(self)
     }
 
+    /// Gives the running call a new start, because a run has reached its next record.
+    pub(crate) fn restart(&self, now: Instant) {
+        if let LastCall::Running { since, .. } = &mut self.0.lock().last {
+            *since = now;
+        }
+    }
+
     /// How many have started.
     pub(crate) fn count(&self) -> usize {
         self.0.lock().count
+    }
+
+    /// How many records the last call had, with those of other partitions.
+    pub(crate) fn record_count(&self) -> usize {
+        self.0.lock().record_count
     }
 
     /// The start of the call that runs now.

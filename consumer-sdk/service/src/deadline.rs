@@ -4,6 +4,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use humantime::format_duration;
+use tenure_sdk::model::NextOffset;
 use tenure_sdk::source::Record;
 use tokio::time::sleep;
 
@@ -45,7 +46,7 @@ impl Deadline {
         let overdue = async {
             sleep(self.0.unwrap_or(CALL_DEADLINE)).await;
             let Some(deadline) = self.0 else {
-                warn_of_hang(code, record);
+                warn_of_hang(code, record, record.offset);
                 return pending().await;
             };
             Overdue { code, deadline }
@@ -59,10 +60,10 @@ impl Deadline {
     }
 }
 
-/// Logs a call without a deadline that has run for [`CALL_DEADLINE`].
-pub(crate) fn warn_of_hang(code: &str, record: &Record) {
+/// Logs a call without a deadline that has run for [`CALL_DEADLINE`], at `offset` in the partition of `record`.
+pub(crate) fn warn_of_hang(code: &str, record: &Record, offset: NextOffset) {
     tracing::warn!(
-        topic = %record.topic, partition = %record.partition.index, offset = %record.offset,
+        topic = %record.topic, partition = %record.partition.index, %offset,
         "a call of the {code} has run for {}, and its partition waits; set TENURE_CALL_DEADLINE, which cancels a call that hangs",
         format_duration(CALL_DEADLINE)
     );

@@ -11,14 +11,15 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::grant::{Grant, Resource};
-use tenure_sdk::model::{Epoch, NextOffset};
+use tenure_sdk::model::{Epoch, NextOffset, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
+use tenure_sdk::sink::poll::Place;
 use tenure_sdk::sink::rows::Rows;
 use tenure_sdk::sink::{
     Activity, BoxError, CallLimits, ErrorClass, FenceStore, FenceWriter, FencedSink, FencedWriter,
     Reconnect, SinkError, Verified,
 };
-use tenure_sink_postgres::Runs;
+use tenure_sink_postgres::Ticket;
 use tenure_sink_postgres::statements::Watch;
 use tenure_stored::{Change, Tables};
 
@@ -30,6 +31,7 @@ use crate::outbox::Outbox;
 use crate::route::delivery::Origin;
 use crate::route::rejection::Classify;
 use crate::route::{Entry, Route};
+use crate::run::Run;
 use crate::settings::Settings;
 use crate::unfenced::{self, UnfencedAttempts};
 
@@ -49,19 +51,19 @@ pub struct Work<X> {
     pub(crate) changes: Vec<Change>,
     /// Where those are stored. `None` without a database, where the worker has sent the letters to Kafka instead.
     pub(crate) tables: Option<Arc<Tables>>,
-    /// Whether it skips the wait for other partitions.
-    pub(crate) is_urgent: bool,
-    /// Whether it is one message, which no other work may join.
+    /// Whether each of its messages is alone in its call and its transaction.
     pub(crate) is_own: bool,
     /// When a call is cancelled, if ever.
     pub(crate) deadline: Option<Duration>,
-    /// What the database enforces.
-    pub(crate) limits: CallLimits,
+    /// What the database enforces during a call.
+    pub(crate) limits: Option<CallLimits>,
     pub(crate) calls: Arc<Calls>,
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) unfenced: Arc<UnfencedAttempts>,
-    /// Set if the partition writes a series of items.
-    pub(crate) runs: Option<Arc<Runs>>,
+    pub(crate) run: Arc<Run>,
+    pub(crate) ticket: Option<Arc<Ticket>>,
+    /// Set if other partitions may share the call.
+    pub(crate) place: Option<Place>,
     /// The offset after the next write, if that can continue the run.
     pub(crate) following: Option<NextOffset>,
 }
@@ -70,6 +72,11 @@ impl<X> Work<X> {
     /// Whether the last call of the handler has left callbacks for the commit.
     pub(crate) fn has_callbacks(&self) -> bool {
         self.entries.iter().any(|entry| entry.record.has_callbacks())
+    }
+
+    /// The offset after the next write, if that follows at once.
+    pub(crate) fn following(&self) -> Option<NextOffset> {
+        self.following.filter(|_| self.run.may_continue())
     }
 
     fn statements(&self) -> Vec<String> {
@@ -101,6 +108,12 @@ pub trait Transaction: Send + Sized + 'static {
         _settings: &'a Settings,
     ) -> Pending<'a, ()> {
         Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// Set if each call of a handler must start through it.
+    #[doc(hidden)]
+    fn run(&self) -> Option<&Arc<Run>> {
+        None
     }
 
     /// Whether a handler has queued a write in this transaction.
@@ -159,6 +172,15 @@ pub trait Home: Send + Sync + Sized + 'static {
         work: Work<Self::Tx>,
         next: NextOffset,
     ) -> Pending<'a, ()>;
+
+    /// Waits until a transaction of `topic` may start, in a home that schedules them.
+    fn take_ticket<'a>(
+        &'a self,
+        _topic: &'a TopicName,
+        _is_shared: bool,
+    ) -> BoxFuture<'a, Option<Arc<Ticket>>> {
+        Box::pin(std::future::ready(None))
+    }
 
     /// The home as a sink, at which other resources than partitions can be claimed. `None` without a database.
     fn as_sink(&self) -> Option<&Self::Sink> {
@@ -354,13 +376,15 @@ pub(crate) fn apply<'a, X: Transaction>(
     restore: Option<&'static str>,
 ) -> BoxFuture<'a, Result<(), BoxError>> {
     Box::pin(works[0].outbox.scope(async move {
-        // A combiner repeats a shared transaction, and one that met a conflict, without asking the partition.
+        // A combiner repeats a transaction that met a conflict without asking the partition.
         if works.iter().any(|work| work.calls.is_unfenced()) {
             return Err(unfenced::PROBLEM.into());
         }
 
         let activity = transaction.activity();
-        let calls = Vec::from_iter(works.iter().map(|work| work.calls.start(activity.clone())));
+        let record_count = works.iter().map(|work| work.entries.len()).sum();
+        let calls = works.iter().map(|work| work.calls.start(activity.clone(), record_count));
+        let calls = Vec::from_iter(calls);
 
         let called = AssertUnwindSafe(call_handlers(transaction, works, restore));
         let handled = match called.catch_unwind().await {

@@ -16,6 +16,7 @@ mod outbox;
 mod relay;
 mod resume;
 mod route;
+mod run;
 mod settings;
 #[cfg(test)]
 mod simulation;
@@ -24,6 +25,7 @@ mod stored;
 pub mod testing;
 #[cfg(feature = "opentelemetry")]
 mod trace;
+mod turns;
 mod unfenced;
 mod worker;
 
@@ -83,6 +85,8 @@ pub mod backend {
     pub use crate::route::rejection::{Decision, decide};
     pub use crate::route::sharing::Sharing;
     pub use crate::route::{Entry, Route, Value};
+    pub use crate::run::Run;
     pub use crate::settings::{Spelling, pool_share};
     pub use crate::startup::check_coordinator;
+    pub use crate::turns::CallLimit;
 }

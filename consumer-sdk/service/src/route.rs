@@ -67,6 +67,11 @@ pub trait Route<X>: Send + Sync + 'static {
     /// Whether the handler of `entry` shares transactions.
     fn sharing(&self, entry: &Entry) -> &Sharing;
 
+    /// The same for a route that has one handler.
+    fn shares(&self) -> bool {
+        false
+    }
+
     /// The deadline of the handler of `entry`, if it differs from the service's.
     fn deadline(&self, _entry: &Entry) -> Option<Duration> {
         self.own_deadline()

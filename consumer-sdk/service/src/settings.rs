@@ -78,14 +78,17 @@ pub struct Settings {
     pub settling_period: Duration,
     /// `TENURE_MIRROR`: the Kafka consumer group that receives a copy of the offsets.
     pub mirror: Option<String>,
-    /// `TENURE_BATCH_RECORDS` and `TENURE_BATCH_WAIT`. Default 500 records and 10 ms.
+    /// `TENURE_BATCH_RECORDS`, `TENURE_BATCH_BYTES` and `TENURE_BATCH_WAIT`. Default 500 records, 4 MiB and 10 ms.
     pub batch: Limits,
     /// `TENURE_TRANSACTION_PER_MESSAGE`: with `off`, every handler shares transactions unless its option forbids that.
     /// Default `on`.
     pub transaction_per_message: bool,
-    /// `TENURE_ONE_AT_A_TIME`: whether this process runs only one transaction of handlers at a time. Default `off`.
+    /// `TENURE_ONE_AT_A_TIME=on`: whether all such services of the process together run one call at a time. Default `false`.
     pub one_at_a_time: bool,
-    /// `TENURE_SHARED_TRANSACTIONS`: whether a shared PostgreSQL transaction may span partitions. Default `on`.
+    /// `TENURE_ONE_AT_A_TIME=off`: whether the partitions run in parallel. Default `false`, so the service runs one call at
+    /// a time.
+    pub parallel_partitions: bool,
+    /// `TENURE_SHARED_TRANSACTIONS`: whether a batch or a shared transaction may span partitions. Default `on`.
     pub shared_transactions: bool,
     /// `TENURE_CONNECTIONS_MAX`: size of the database pool, at least 2. Default 16.
     ///
@@ -98,8 +101,8 @@ pub struct Settings {
     /// `idle_in_transaction_timeout` if that is longer. Any other call has `max.poll.interval.ms` if that is set, and otherwise
     /// no limit.
     pub call_deadline: Option<Duration>,
-    /// `TENURE_IDLE_IN_TRANSACTION_TIMEOUT`: longest pause between a handler's statements. The default, 3 s, applies only to
-    /// `on` handlers that share transactions.
+    /// `TENURE_IDLE_IN_TRANSACTION_TIMEOUT`: longest pause between a handler's statements. Unless it is changed from 3 s,
+    /// only the deadline of the call applies.
     pub idle_in_transaction_timeout: Duration,
     pub(crate) has_idle_timeout: bool,
     /// `TENURE_DEAD_LETTERS_IN_A_ROW`: one more stops the partition; 0 disables the table. Default 10.
@@ -169,6 +172,7 @@ impl Settings {
             batch: Limits::DEFAULT,
             transaction_per_message: true,
             one_at_a_time: false,
+            parallel_partitions: false,
             shared_transactions: true,
             connections_max: CONNECTIONS_MAX,
             has_connections_max: false,

@@ -1,12 +1,12 @@
 //! Takes a partition's records through the decoder, the `before` step and the handler.
 
-mod admission;
 pub(crate) mod backlog;
 mod batch;
 mod before;
 mod blame;
 mod commit;
 mod due;
+pub(crate) mod fetch;
 mod first_due;
 pub(crate) mod letters;
 pub(crate) mod loans;
@@ -16,7 +16,6 @@ pub(crate) mod new_types;
 pub(crate) mod orphans;
 mod permits;
 mod replays;
-mod series;
 mod skips;
 mod store;
 mod timing;
@@ -36,22 +35,22 @@ use tenure_sdk::consumer::Input;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::{GroupId, NextOffset, Partition, TopicName};
 use tenure_sdk::report::Reporter;
-use tenure_sdk::sink::{BoxError, CallLimit, CallLimits, SinkError, causes};
+use tenure_sdk::sink::poll::Poll;
+use tenure_sdk::sink::{BoxError, CallLimits, SinkError, causes};
 use tenure_sdk::source::Record;
 use tenure_sdk::{HandlerError, Limits, Owned};
 use tenure_stored::{Change, Tables};
 use tokio::time::{Instant, timeout};
 
-use self::admission::Admission;
-use self::batch::Cutter;
+use self::batch::{Cutter, Need};
 use self::before::Ending;
 use self::loans::Loans;
 use self::monitor::Monitor;
 use self::new_types::NewTypes;
 use self::permits::Permits;
 use self::replays::LastLetters;
-pub(crate) use self::series::Series;
 use self::timing::Timed;
+use crate::calls::Calls;
 use crate::gauge::Gauge;
 use crate::home::Work;
 use crate::home::{Home, Transaction, Writer};
@@ -61,8 +60,10 @@ use crate::route::delivery::{Delivery, Origin};
 use crate::route::rejection::{self, Fate};
 use crate::route::table::Routes;
 use crate::route::{Entry, Item, Route};
+use crate::run::Run;
 use crate::settings::Settings;
 use crate::stored::deferred::Deferred;
+use crate::turns::{Admission, CallLimit, Turn, TurnKind, Turns};
 use crate::unfenced::UnfencedAttempts;
 
 /// How long after a batch, and how often from then on, an idle partition checks whether it has passed a marker.
@@ -85,27 +86,57 @@ pub(crate) struct Worker<X: Transaction> {
     /// By the positions of their handlers, so that the topics of a pattern share one.
     subscriptions: Mutex<HashMap<Vec<usize>, Arc<Subscription<X>>>>,
     limits: Limits,
-    shares_transactions: bool,
-    is_one_at_a_time: bool,
+    /// `None` if no call spans partitions.
+    polls: Option<Mutex<HashMap<TopicName, Arc<Poll<Admission>>>>>,
     /// Of a handler that has none of its own.
     pub(crate) deadline: Option<Duration>,
     limits_pauses: bool,
     /// The part of a shutdown that `before` steps may plan to use.
     step_drain_time: Duration,
-    admission: Admission,
+    pub(crate) turns: Turns,
     /// 0 if the service has no place for dead letters.
     pub(crate) dead_letters_in_a_row: u32,
     cutters: Mutex<HashMap<Partition, Cutter>>,
     last_letters: LastLetters,
-    /// The partitions of this process, and those of them that have a batch.
-    owned: Gauge,
-    busy: Gauge,
+    /// The partitions that hold a batch.
+    pub(crate) busy: Gauge,
 }
 
 pub(crate) struct Subscription<X> {
     pub(crate) route: Arc<dyn Route<X>>,
+    handlers: Vec<Arc<dyn Route<X>>>,
+    /// Whether a call can get a batch.
+    waits_for_batches: bool,
+    /// Otherwise, the most messages that share a transaction.
+    shared_records: Mutex<usize>,
     /// Bounds the `before` step, if there is one.
     permits: Option<Permits>,
+}
+
+impl<X: Transaction> Subscription<X> {
+    /// Whether messages may share a call or a transaction.
+    fn shares(&self) -> bool {
+        self.waits_for_batches
+            || (X::Home::ABILITIES.rolls_back && self.handlers.iter().any(|route| route.shares()))
+    }
+
+    /// The most records that the handler's speed allows in a shared transaction.
+    fn shared_records_max(&self) -> usize {
+        if self.waits_for_batches { usize::MAX } else { *self.shared_records.lock() }
+    }
+
+    fn note_speed(&self, calls: &Calls) {
+        let record_count = calls.record_count();
+        if let Some(handled) = calls.succeeded().filter(|_| record_count > 0) {
+            let limit = &mut *self.shared_records.lock();
+            *limit = batch::next_shared_records(*limit, record_count, handled.end - handled.start);
+        }
+    }
+
+    /// Counts a partition among those that compete for the `before` step, until the result is dropped.
+    pub(crate) fn count_partition(&self) -> impl Send + '_ {
+        self.permits.as_ref().map(|permits| permits.partitions.enter())
+    }
 }
 
 /// One partition under one grant.
@@ -117,8 +148,10 @@ pub(crate) struct Owner<'a, X: Transaction> {
     pub(crate) committed: NextOffset,
     /// Records up to this offset may be stored from an earlier pass, as a dead letter or deferred.
     pub(crate) last_letter: Option<NextOffset>,
-    /// Whether the next write skips the wait for other partitions.
-    pub(crate) is_urgent: bool,
+    /// Whether its records stay out of the polls of its topic, because one of them may fail.
+    is_alone: bool,
+    /// The most records in its next run without a database.
+    run_max: usize,
     pub(crate) loans: Loans,
     pub(crate) new_types: NewTypes,
     /// Whether no other partition can need the permits of its `before` step.
@@ -132,7 +165,7 @@ impl<X: Transaction> Worker<X> {
         let dialect = X::Home::DIALECT.filter(|_| abilities.stores_records);
         let tables = dialect.map(|dialect| Arc::new(Tables::new(dialect, &settings.group)));
         Self {
-            admission: Admission::new(home.unscheduled_pool_size()),
+            turns: Turns::new(settings, home.unscheduled_pool_size()),
             home,
             group: settings.group.clone(),
             deferred: tables.as_ref().map(|tables| Deferred::new(tables.deferred.clone())),
@@ -146,8 +179,8 @@ impl<X: Transaction> Worker<X> {
             routes,
             subscriptions: Mutex::default(),
             limits: settings.batch,
-            shares_transactions: settings.shared_transactions && abilities.combines_partitions,
-            is_one_at_a_time: settings.one_at_a_time,
+            polls: (settings.shared_transactions && abilities.combines_partitions)
+                .then(Mutex::default),
             deadline: settings.handler_deadline(abilities),
             limits_pauses: settings.has_idle_timeout,
             step_drain_time: settings.shutdown_timeout / 2,
@@ -158,7 +191,6 @@ impl<X: Transaction> Worker<X> {
             },
             cutters: Mutex::default(),
             last_letters: LastLetters::default(),
-            owned: Gauge::default(),
             busy: Gauge::default(),
         }
     }
@@ -174,7 +206,7 @@ impl<X: Transaction> Worker<X> {
     }
 
     pub(crate) fn limit_calls(&mut self, limits: Vec<CallLimit>) {
-        limits.into_iter().for_each(|limit| self.admission.add(limit));
+        limits.into_iter().for_each(|limit| self.turns.add(limit));
     }
 
     pub(crate) fn send_letters_to(&mut self, topic: LetterTopic, settings: &Settings) {
@@ -187,78 +219,88 @@ impl<X: Transaction> Worker<X> {
         self.dead_letters_in_a_row > 0
     }
 
-    pub(crate) fn work(
+    /// Waits until a partition of `topic` has its turn, and the right to a connection.
+    async fn admit(&self, topic: &TopicName, kind: TurnKind) -> Admission {
+        let permits = self.turns.take(topic, kind).await;
+        let ticket = self.home.take_ticket(topic, kind == TurnKind::Shared).await;
+        Admission { ticket, permits }
+    }
+
+    fn poll_of(&self, topic: &TopicName) -> Option<Arc<Poll<Admission>>> {
+        let new = || Poll::new(fetch::capacity(self.limits, X::Home::ABILITIES.has_server));
+        let mut polls = self.polls.as_ref()?.lock();
+        Some(Arc::clone(polls.entry(topic.clone()).or_insert_with(|| Arc::new(new()))))
+    }
+
+    fn work(
         &self,
+        grant: &Grant,
         route: &Arc<dyn Route<X>>,
         entries: Vec<Entry>,
         changes: Vec<Change>,
-        is_urgent: bool,
+        turn: &mut Turn,
     ) -> Work<X> {
-        let route = Arc::clone(route);
-        let outbox = Arc::clone(&self.outbox);
-        let is_own = entries.first().is_some_and(|entry| self.needs_own(&*route, entry));
-        // With one transaction at a time, no other partition could join.
-        let is_urgent = is_urgent || self.is_one_at_a_time;
-
         let deadlines = entries.iter().map(|entry| route.deadline(entry).or(self.deadline));
         let deadline = deadlines.reduce(|one, other| Some(one?.max(other?))).flatten();
-        // The messages of `on` handlers that share a transaction keep the short limits, so that none delays the others.
-        let is_one_call =
-            is_own || entries.iter().any(|entry| route.sharing(entry).takes_batches());
-        let limits = CallLimits {
-            deadline: deadline.filter(|_| is_one_call),
-            limits_pauses: self.limits_pauses,
-        };
+        let limits =
+            deadline.map(|deadline| CallLimits { deadline, limits_pauses: self.limits_pauses });
 
-        let calls = Arc::default();
+        let is_run = entries.first().is_some_and(|entry| self.need(&**route, entry) == Need::Run);
+        let offsets = entries.iter().filter(|_| is_run).map(|entry| entry.record.offset).collect();
+        let calls = Arc::<Calls>::default();
+        let run = Run::new(offsets, turn.ends_at(), grant.lease.clone(), Arc::clone(&calls));
+
         Work {
-            route,
+            route: Arc::clone(route),
             entries,
             changes,
             tables: self.tables.clone(),
-            is_urgent,
-            is_own,
+            is_own: turn.kind != TurnKind::Shared,
             deadline,
             limits,
             calls,
-            outbox,
+            outbox: Arc::clone(&self.outbox),
             unfenced: Arc::clone(&self.unfenced),
-            runs: None,
+            run: Arc::new(run),
+            ticket: turn.admission.ticket.clone(),
+            place: turn.place.take(),
             following: None,
         }
     }
 
-    /// Whether `entry` gets its own transaction.
-    fn needs_own(&self, route: &dyn Route<X>, entry: &Entry) -> bool {
+    /// Which other messages may be in the write of `entry`.
+    fn need(&self, route: &dyn Route<X>, entry: &Entry) -> Need {
+        let sharing = route.sharing(entry);
+
         // Without a rollback, a failure would repeat the effects of the messages before it.
-        let has_no_rollback = !X::Home::ABILITIES.rolls_back && !route.takes_batches();
-        has_no_rollback
-            || !route.sharing(entry).is_shared()
-            || self.unfenced.count(&entry.record).is_some()
+        if !X::Home::ABILITIES.rolls_back && !route.takes_batches() {
+            return if sharing.takes_batches() { Need::Own } else { Need::Run };
+        }
+        let is_shared = sharing.is_shared() && self.unfenced.count(&entry.record).is_none();
+        if is_shared { Need::Shared } else { Need::Own }
     }
 
-    /// Applies `work` and moves the offset.
-    pub(crate) async fn write(
+    /// Applies `entries` and `changes` in a turn and a transaction of their own, and moves the offset.
+    pub(crate) async fn write_alone(
         &self,
         grant: &Grant,
         writer: &mut Writer<X>,
-        work: Work<X>,
+        route: &Arc<dyn Route<X>>,
+        entries: Vec<Entry>,
+        changes: Vec<Change>,
         next: NextOffset,
-        series: &mut Series,
     ) -> Result<(), SinkError> {
-        // The letters precede the handler, so that a failed send repeats no effect.
-        if let Some(topic) = &self.letter_topic {
-            letters::send(topic, &work.changes, series).await?;
-        }
+        let (topic, kind) = match entries.first() {
+            None => (&grant.topic, TurnKind::NoCall),
+            Some(entry) if self.need(&**route, entry) == Need::Shared => {
+                (&entry.record.topic, TurnKind::Shared)
+            }
+            Some(entry) => (&entry.record.topic, TurnKind::Own),
+        };
+        let mut turn = Turn::new(self.admit(topic, kind).await, kind, None);
 
-        let takes_turn = self.is_one_at_a_time && !work.entries.is_empty();
-        let turn = OptionFuture::from(takes_turn.then_some(series.take_turn())).await;
-        let _admitted = self.admission.enter(&grant.topic).await;
-
-        let work = Work { runs: Some(Arc::clone(&series.runs)), ..work };
-        let written = watchdog::write(&self.home, grant, writer, work, next).await;
-        series.end_write(turn);
-        written
+        let work = self.work(grant, route, entries, changes, &mut turn);
+        watchdog::write(&self.home, grant, writer, work, next).await
     }
 
     /// Runs the callbacks of a record that has committed.
@@ -274,7 +316,15 @@ impl<X: Transaction> Worker<X> {
         Ok(Arc::clone(subscriptions.entry(selected).or_insert_with_key(|selected| {
             let timing = Arc::clone(&self.monitor.timing);
             let route = Arc::new(Timed { route: self.routes.combine(selected), timing });
-            Arc::new(Subscription { permits: route.concurrency().map(Permits::new), route })
+            let handlers = self.routes.handlers(selected);
+
+            // Without a rollback, the batch handlers of a topic that has several get one message at a time.
+            let waits_for_batches = route.takes_batches()
+                || (X::Home::ABILITIES.rolls_back
+                    && handlers.iter().any(|one| one.takes_batches()));
+            let permits = route.concurrency().map(Permits::new);
+            let shared_records = Mutex::new(batch::FIRST_SHARED_RECORDS);
+            Arc::new(Subscription { route, handlers, waits_for_batches, shared_records, permits })
         })))
     }
 
@@ -286,26 +336,15 @@ impl<X: Transaction> Worker<X> {
         let grant = owned.grant().clone();
         let committed = owned.resume();
         let (mut input, mut writer) = owned.split();
-        let topic = self.topic(&grant.topic)?;
-        let mut owner = Owner {
-            worker: &self,
-            topic: Arc::clone(&topic),
-            grant: &grant,
-            writer: &mut writer,
-            committed,
-            last_letter: self.last_letter(&grant).await?,
-            is_urgent: true,
-            loans: Loans::new(input.terms(), &grant.topic),
-            new_types: NewTypes::new(
-                &input,
-                self.routes.types_of(&grant.topic),
-                self.keeps_letters(),
-            ),
-            is_only_partition: false,
-        };
+        let mut owner = Owner::new(&self, &grant, &mut writer, committed)?;
+        owner.last_letter = self.last_letter(&grant).await?;
+        owner.loans = Loans::new(input.terms(), &grant.topic);
+        owner.new_types =
+            NewTypes::new(&input, self.routes.types_of(&grant.topic), self.keeps_letters());
         self.monitor.timing.begin(&grant, !owner.loans.terms.loans.is_empty());
 
-        let _counted = self.count_partition(&topic);
+        let topic = Arc::clone(&owner.topic);
+        let _counted = topic.count_partition();
         match self.consume(&mut owner, &mut input).await {
             Ok(()) => Ok(()),
             Err(error) => owner.new_types.wait_after(error, &mut input).await,
@@ -314,37 +353,37 @@ impl<X: Transaction> Worker<X> {
 
     /// Takes turns between the records of the topic and the due ones, until the partition ends.
     async fn consume(&self, owner: &mut Owner<'_, X>, input: &mut Input) -> Result<(), BoxError> {
-        let mut limits = self.limits(false);
+        let ending = input.end_signal().boxed().shared();
         let mut idle_max = GAP_CHECKS[0];
         let due = self.deferred.as_ref().map(|deferred| deferred.watch(owner.grant));
         let mut turn_records = due::FIRST_TURN_RECORDS;
-        let mut suspect_count = if input.follows_lost_owners() { self.limits.records } else { 0 };
+
+        // A crash rolls back its batch, so only a batch of one record shows the cause.
+        if input.follows_lost_owners() {
+            input.deliver_singly(self.limits.records);
+        }
         let has_stored = self.deferred.as_ref().is_some_and(Deferred::is_usable);
-        let mut due_first_until =
-            (suspect_count > 0 && has_stored).then(|| Instant::now() + due::SUSPECTS_FIRST);
+        let mut due_first_until = (input.follows_lost_owners() && has_stored)
+            .then(|| Instant::now() + due::SUSPECTS_FIRST);
+
         loop {
             let is_on_trial = owner.loans.terms.awaits_trial(owner.committed);
-            // A crash rolls back its batch, so only a batch of one record shows the cause.
-            if suspect_count > 0 || is_on_trial {
-                limits.records = 1;
-            }
 
             // A stored record that crashes its owners then remains the first due one, which `tenure why` names.
             let is_due_first =
                 !is_on_trial && due_first_until.is_some_and(|until| Instant::now() < until);
-            let fetched = if is_due_first {
+            let ready = if is_due_first {
                 turn_records = 1;
                 None
             } else {
                 // The random choice keeps either kind of backlog from starving the other.
                 tokio::select! {
-                    fetched = timeout(idle_max, input.next_batch(&limits)) => Some(fetched),
+                    ready = timeout(idle_max, input.ready_beyond(0)) => Some(ready),
                     Some(()) = OptionFuture::from(due.as_ref().map(|due| due.notified())), if !is_on_trial => None,
                 }
             };
             owner.is_only_partition = owner.topic.permits.is_some() && input.is_only_partition();
-            let Some(fetched) = fetched else {
-                let ending = input.ended().map(drop).boxed().shared();
+            let Some(ready) = ready else {
                 if input.ending().is_some() {
                     return Ok(());
                 }
@@ -358,27 +397,21 @@ impl<X: Transaction> Worker<X> {
                 continue;
             };
 
-            let Ok(batch) = fetched else {
+            let Ok(ready) = ready else {
                 if self.tables.is_some() && input.position() > owner.committed {
                     owner.commit_gap(input.position()).await?;
                 }
                 idle_max = GAP_CHECKS[1];
                 continue;
             };
-            let Some(batch) = batch else { return Ok(()) };
+            let Some(ready) = ready else { return Ok(()) };
+            let Some((batch, turn)) = owner.fetch(input, ready, &ending).boxed().await else {
+                return Ok(());
+            };
 
             let _busy = self.busy.enter();
-            owner.is_urgent |= input.lag().is_some_and(|lag| lag > 0);
             let next = batch.next();
-            let ending = input.ended().map(drop).boxed().shared();
-            owner.process(batch.into_iter().collect(), next, &ending).await?;
-            if ending.peek().is_some() {
-                return Ok(());
-            }
-
-            limits = self.limits(input.lag().is_some_and(|lag| lag > 0));
-            suspect_count = suspect_count.saturating_sub(1);
-            owner.is_urgent = false;
+            owner.process(batch.into_iter().collect(), next, Some(turn), &ending).await?;
             idle_max = GAP_CHECKS[0];
         }
     }
@@ -390,30 +423,37 @@ impl<X: Transaction> Worker<X> {
         let letters = self.keeps_letters().then_some(&tables.letters);
         self.last_letters.of(grant, &self.home, letters, deferred).await
     }
-
-    /// Counts a partition as owned until the result is dropped.
-    pub(crate) fn count_partition<'a>(&'a self, topic: &'a Subscription<X>) -> impl Send + 'a {
-        (self.owned.enter(), topic.permits.as_ref().map(|permits| permits.partitions.enter()))
-    }
-
-    /// The limits of a partition's next batch.
-    pub(crate) fn limits(&self, has_backlog: bool) -> Limits {
-        if !self.shares_transactions {
-            return self.limits;
-        }
-
-        // A partition that waits for records may get them together with all others.
-        let competitors = if has_backlog { &self.busy } else { &self.owned };
-        batch::shared_limits(self.limits, competitors.current())
-    }
 }
 
-impl<X: Transaction> Owner<'_, X> {
+impl<'a, X: Transaction> Owner<'a, X> {
+    /// The owner of a partition that is at `committed`, and has no loans and no stored records.
+    pub(crate) fn new(
+        worker: &'a Worker<X>,
+        grant: &'a Grant,
+        writer: &'a mut Writer<X>,
+        committed: NextOffset,
+    ) -> anyhow::Result<Self> {
+        Ok(Self {
+            worker,
+            topic: worker.topic(&grant.topic)?,
+            grant,
+            writer,
+            committed,
+            last_letter: None,
+            is_alone: true,
+            run_max: usize::MAX,
+            loans: Loans::default(),
+            new_types: NewTypes::default(),
+            is_only_partition: true,
+        })
+    }
+
     /// Commits `records`, or those that precede a failure or were finished when the partition ended.
     pub(crate) async fn process(
         &mut self,
         records: Vec<Record>,
         next: NextOffset,
+        turn: Option<Turn>,
         ending: &Ending<'_>,
     ) -> Result<(), BoxError> {
         let grant = Arc::new(self.grant.clone());
@@ -422,19 +462,32 @@ impl<X: Transaction> Owner<'_, X> {
             let is_trial = self.loans.terms.trial_of(record.offset).is_some();
             Delivery::with_trial(record, &grant, Origin::Topic, attempts_max, is_trial)
         };
-        self.deliver(records.into_iter().map(deliver).collect(), next, ending).await
+        self.deliver(records.into_iter().map(deliver).collect(), next, turn, ending).await
     }
 
     async fn deliver(
         &mut self,
         records: Vec<Arc<Delivery>>,
         next: NextOffset,
+        turn: Option<Turn>,
         ending: &Ending<'_>,
     ) -> Result<(), BoxError> {
         let _step = self.worker.monitor.prepare(self.grant, records.len());
-        let (mut items, undecoded) = tokio::select! {
+        let decode = async {
+            let kind = if self.topic.shares() { TurnKind::Shared } else { TurnKind::Own };
+            let turn = match turn {
+                Some(turn) => turn,
+                None => self.wait_for_turn(kind).await,
+            };
+
+            let alone = turn.lock_user_code().await;
+            let decoded = self.decode(records).await;
+            drop(alone);
+            (turn, decoded)
+        };
+        let (turn, (mut items, undecoded)) = tokio::select! {
             biased;
-            decoded = self.decode(records) => decoded,
+            decoded = decode => decoded,
             () = ending.clone() => return Ok(()),
         };
 
@@ -442,9 +495,10 @@ impl<X: Transaction> Owner<'_, X> {
         match &Arc::clone(&self.topic).permits {
             _ if ending.peek().is_some() => {}
             Some(permits) => {
+                drop(turn);
                 Box::pin(self.step_and_commit(permits, &mut items, batch_end, ending)).await?
             }
-            None => self.commit(&mut items, batch_end, ending).await.map(drop)?,
+            None => self.commit(&mut items, batch_end, Some(turn), ending).await.map(drop)?,
         }
         undecoded.map_or(Ok(()), Err)
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use tenure_model::{NextOffset, Tick};
 use tokio::time::Instant;
 
@@ -44,6 +45,9 @@ impl Default for Limits {
 /// Records that are delivered one by one before they are counted together.
 const UNCOUNTED_MAX: usize = 16;
 
+/// A wait that is repeated until enough records have arrived.
+const WAIT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
 /// The activity that a handler reports with [`Input::report`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum HandlerPhase {
@@ -66,8 +70,6 @@ pub struct Input {
     pub(super) waits: bool,
     /// Dead letters: passed over.
     pub(super) skipped: BTreeSet<NextOffset>,
-    /// Batches of records before it hold one record each.
-    pub(super) singly_before: NextOffset,
     pub(super) ramp: Ramp,
     pub(super) follows_lost_owners: bool,
     pub(super) journal: Arc<Journal>,
@@ -152,13 +154,60 @@ impl Input {
         }
     }
 
-    /// Small batches where an earlier run of the handler failed.
-    fn limits_here(&self, limits: &Limits) -> Limits {
-        if self.position() < self.singly_before && !self.ramp.is_search() {
-            Limits { records: 1, ..*limits }
-        } else {
-            Limits { records: limits.records.min(self.ramp.records()), ..*limits }
+    /// Waits until more than `known` records are ready, and returns their number and size. `None` once the input has ended.
+    ///
+    /// This method is cancel safe. The records stay in the input, outside the limits of reading ahead.
+    #[doc(hidden)]
+    pub async fn ready_beyond(&mut self, known: usize) -> Option<(usize, usize)> {
+        self.journal.more_requested();
+        self.waits = true;
+        let limits = Limits { records: known + 1, bytes: usize::MAX, wait: WAIT_MAX };
+
+        while self.buffer.record_count() <= known {
+            let ended = self.end_signal();
+            tokio::select! {
+                biased;
+                () = ended => return None,
+                () = self.fill(&limits) => {}
+            }
         }
+
+        self.scope.control.set_holds_records(true);
+        (!self.has_ended()).then(|| (self.buffer.record_count(), self.buffer.size_bytes()))
+    }
+
+    /// As [`Input::ended`], without borrowing the input.
+    #[doc(hidden)]
+    pub fn end_signal(&self) -> impl Future<Output = ()> + Send + use<> {
+        let control = Arc::clone(&self.scope.control);
+        let journal = Arc::clone(&self.journal);
+        async move {
+            tokio::select! {
+                biased;
+                _end = control.ended() => {}
+                () = journal.interrupted() => {}
+            }
+        }
+    }
+
+    /// The limits of the next batch, which is small where an earlier run of the handler has failed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn limits_here(&self, limits: &Limits) -> Limits {
+        Limits { records: limits.records.min(self.ramp.records(self.position())), ..*limits }
+    }
+
+    /// Whether one of the next records may have caused a failure.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_suspects(&self) -> bool {
+        self.position() < self.ramp.suspects_end() || self.ramp.records(self.position()) == 1
+    }
+
+    /// Makes each of the next `count` records a batch of its own.
+    #[doc(hidden)]
+    pub const fn deliver_singly(&mut self, count: usize) {
+        self.ramp = self.ramp.singly_for(count);
     }
 
     /// Why the input has ended, or `None` if it has not.
@@ -300,6 +349,11 @@ impl Input {
                 None => {
                     self.scope.control.set_holds_records(false);
                     self.stream.recv().await
+                }
+                // A timer that has already expired would still take up to a millisecond.
+                Some(first_at) if first_at.elapsed() >= limits.wait => {
+                    let Some(received) = self.stream.recv().now_or_never() else { return };
+                    received
                 }
                 Some(first_at) => {
                     tokio::select! {

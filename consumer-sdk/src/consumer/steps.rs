@@ -238,7 +238,7 @@ impl Scope {
     }
 
     fn owned(self: &Arc<Self>, run: Run, tools: Tools) -> OwnedParts {
-        let Run { resume, skipped, singly_before, is_retry: _, ramp } = run;
+        let Run { resume, skipped, is_retry: _, ramp } = run;
         let Tools { writer, stream, buffer, verified, .. } = tools;
         let input = Records {
             scope: Arc::clone(self),
@@ -247,7 +247,6 @@ impl Scope {
             waits: false,
             buffer,
             skipped,
-            singly_before,
             ramp,
             follows_lost_owners: verified.is_some_and(|verified| verified.follows_lost_owners()),
             journal: self.journal(),

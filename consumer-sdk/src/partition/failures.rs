@@ -69,7 +69,7 @@ pub(super) struct Failures {
     /// The offset at the last failure.
     at: Option<NextOffset>,
     skipped: BTreeSet<NextOffset>,
-    singly_before: NextOffset,
+    suspects_end: NextOffset,
     /// How the next run gets the records before that offset, if not one at a time.
     search: Option<Ramp>,
     /// The offset when records were last handed out one by one to get to a failing one.
@@ -107,7 +107,7 @@ impl Failures {
             is_retry: false,
             at: None,
             skipped: BTreeSet::new(),
-            singly_before: NextOffset::ZERO,
+            suspects_end: NextOffset::ZERO,
             search: None,
             led_up_from: None,
             split_at: None,
@@ -178,9 +178,9 @@ impl Failures {
         self.in_a_row = self.in_a_row.saturating_add(1);
         self.at = Some(resume);
         self.skipped = self.skipped.split_off(&resume);
-        self.singly_before = match failure.after_named_record(resume) {
+        self.suspects_end = match failure.after_named_record(resume) {
             Some(after) => after,
-            None => self.singly_before.max(failure.delivered),
+            None => self.suspects_end.max(failure.delivered),
         };
         let error = failure.error.clone();
         if self.in_a_row <= self.policy.retries {
@@ -206,12 +206,12 @@ impl Failures {
 
     /// `None` for a single suspect, and under a limited policy, which must spend its retries on the bad record alone.
     fn search_after(&self, failure: &Failure, resume: NextOffset) -> Option<Ramp> {
-        let suspect_count = self.singly_before.get().saturating_sub(resume.get());
+        let suspect_count = self.suspects_end.get().saturating_sub(resume.get());
         let suspect_count = usize::try_from(suspect_count).unwrap_or(usize::MAX);
         if self.policy.retries < u32::MAX || suspect_count <= 1 {
             return None;
         }
-        Some(Ramp::search(failure.last?.len.min(suspect_count)))
+        Some(Ramp::after(failure.last?.len.min(suspect_count)))
     }
 
     /// The record to hand over before the handler runs again, with the source open from `resume` on.
@@ -231,12 +231,12 @@ impl Failures {
 
     /// What the next run of the handler begins with.
     pub(super) fn run(&mut self, resume: NextOffset, ramp: Ramp) -> Run {
+        let search = self.search.take();
         Run {
             resume,
             skipped: self.skipped.clone(),
-            singly_before: self.singly_before,
             is_retry: std::mem::take(&mut self.is_retry),
-            ramp: self.search.take().unwrap_or(ramp),
+            ramp: search.unwrap_or(ramp).with_suspects(self.suspects_end, search.is_none()),
         }
     }
 
@@ -291,6 +291,6 @@ impl Failures {
     /// The last error, until the handler is past the records that may have caused it, and a while longer.
     pub(super) fn shown(&self, position: NextOffset, now: Tick) -> Option<&str> {
         let (error, until) = self.shown.as_ref()?;
-        (position < self.singly_before || now < *until).then_some(error)
+        (position < self.suspects_end || now < *until).then_some(error)
     }
 }

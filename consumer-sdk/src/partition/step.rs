@@ -147,8 +147,6 @@ pub struct Run {
     pub resume: NextOffset,
     /// Dead letters: passed over.
     pub skipped: BTreeSet<NextOffset>,
-    /// Records before it are handed out one at a time, or by `ramp` if the policy retries without a limit.
-    pub singly_before: NextOffset,
     /// A run before it has failed.
     pub is_retry: bool,
     /// Limits the size of its batches.

@@ -111,7 +111,8 @@ fn output(output: Output) -> String {
             Step::FinishReset { to } => format!("finish the reset to {to}"),
             Step::Resolve { .. } => "resolve".to_owned(),
             Step::Open { from } => format!("open {from}"),
-            Step::Run(Run { resume, skipped, singly_before, is_retry, ramp: _ }) => {
+            Step::Run(Run { resume, skipped, is_retry, ramp }) => {
+                let singly_before = ramp.suspects_end();
                 let skipped: Vec<u64> = skipped.iter().map(|offset| offset.get()).collect();
                 let again = if is_retry { " again" } else { "" };
                 format!("run{again} from {resume}, singly to {singly_before}, without {skipped:?}")

@@ -25,8 +25,13 @@ impl Totals {
 
     /// Counts a successful call or `before` step.
     pub fn add_call(&mut self, partition: Partition, spent: Spent) {
+        self.add_calls(partition, spent.records.min(1), spent);
+    }
+
+    /// Counts `count` successful calls, which together have taken `spent`.
+    pub fn add_calls(&mut self, partition: Partition, count: u64, spent: Spent) {
         if let Some(totals) = self.of(partition) {
-            totals.calls += spent.records.min(1);
+            totals.calls += count;
             totals.busy_us += u64::try_from(spent.total().as_micros()).unwrap_or(0);
         }
     }

@@ -1,8 +1,6 @@
 //! Decides who gets a connection, for every driver. Performs no I/O.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::Arc;
 
 use tenure_model::TopicName;
 
@@ -26,23 +24,6 @@ pub enum Purpose {
     Query,
     /// A transaction of handlers.
     Call,
-    /// The same for a topic that has no quick transaction, from a caller that cancels it if it delays others.
-    ShortCall,
-}
-
-/// Limits the transactions of some topics together.
-#[derive(Clone)]
-pub struct CallLimit {
-    /// How many may run at once.
-    pub count: usize,
-    /// Whether the limit applies to a topic.
-    pub selects: Arc<dyn Fn(&TopicName) -> bool + Send + Sync>,
-}
-
-impl fmt::Debug for CallLimit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CallLimit").field("count", &self.count).finish_non_exhaustive()
-    }
 }
 
 /// Divides the connections of one pool among its services, and among their topics.
@@ -52,9 +33,9 @@ impl fmt::Debug for CallLimit {
 ///
 /// | Services | A call waits, although one of these is free, if |
 /// |---|---|
-/// | Any number | Its service, or a [`CallLimit`] of its topic, has reached its limit |
-/// | One, with several topics | It is not short, its topic has a connection, and only one is free |
-/// | One, with several topics | It is not short, and its topic has six for each free one |
+/// | Any number | Its service has reached its limit |
+/// | One, with several topics | Its topic has a connection, and only one is free |
+/// | One, with several topics | Its topic has six for each free one |
 /// | Several | Its service has a connection, and only one is free |
 /// | Several | Its topic has as many as are free |
 #[derive(Debug, Default)]
@@ -73,7 +54,6 @@ struct Service {
     /// How many of them may run calls.
     handler_count: usize,
     has_one_topic: bool,
-    limits: Vec<CallLimit>,
 }
 
 #[derive(Debug)]
@@ -81,18 +61,11 @@ struct Request {
     service: u64,
     topic: Option<TopicName>,
     purpose: Purpose,
-    /// Indexes into [`Service::limits`].
-    limits: Vec<usize>,
 }
 
 impl Budget {
-    pub(super) fn join(
-        &mut self,
-        connections_max: usize,
-        handler_count: usize,
-        limits: Vec<CallLimit>,
-    ) -> u64 {
-        let service = Service { connections_max, handler_count, has_one_topic: false, limits };
+    pub(super) fn join(&mut self, connections_max: usize, handler_count: usize) -> u64 {
+        let service = Service { connections_max, handler_count, has_one_topic: false };
         self.last_number += 1;
         self.services.insert(self.last_number, service);
         self.last_number
@@ -112,12 +85,8 @@ impl Budget {
         topic: Option<TopicName>,
         purpose: Purpose,
     ) -> u64 {
-        let all = &self.services[&service].limits;
-        let applies = |index: &usize| topic.as_ref().is_some_and(&*all[*index].selects);
-        let limits = (0..all.len()).filter(applies).collect();
-
         self.last_number += 1;
-        self.waiting.insert(self.last_number, Request { service, topic, purpose, limits });
+        self.waiting.insert(self.last_number, Request { service, topic, purpose });
         self.last_number
     }
 
@@ -166,20 +135,15 @@ impl Budget {
         let of_service = calls().count();
         let of_topic = calls().filter(|call| call.topic == request.topic).count();
 
-        let is_reached = |index: &usize| {
-            calls().filter(|call| call.limits.contains(index)).count()
-                >= service.limits[*index].count
-        };
-        if of_service >= service.handler_count || request.limits.iter().any(is_reached) {
+        if of_service >= service.handler_count {
             return None;
         }
 
         let leaves_enough = if self.services.len() > 1 {
             of_service == 0 || (free > 1 && of_topic < free)
         } else {
-            let is_first = of_topic == 0 || request.purpose == Purpose::ShortCall;
             service.has_one_topic
-                || is_first
+                || of_topic == 0
                 || (free > 1 && of_topic < HELD_PER_FREE.saturating_mul(free))
         };
         leaves_enough.then_some([of_service, of_topic])
@@ -192,11 +156,11 @@ impl Budget {
 
 #[cfg(test)]
 mod tests {
-    use super::Purpose::{Call, Query, ShortCall};
+    use super::Purpose::{Call, Query};
     use super::*;
 
     fn join(budget: &mut Budget, size: usize) -> u64 {
-        budget.join(size, handler_connections(size), Vec::new())
+        budget.join(size, handler_connections(size))
     }
 
     fn request(budget: &mut Budget, service: u64, topic: &str, purpose: Purpose) -> u64 {
@@ -219,7 +183,7 @@ mod tests {
         for (size, expected) in [(16, [12, 1, 1, 2]), (5, [3, 1, 0, 1]), (2, [1, 0, 0, 1])] {
             let mut budget = Budget::default();
             let service = join(&mut budget, size);
-            let requests = [("a", Call), ("b", Call), ("a", ShortCall), ("", Query)];
+            let requests = [("a", Call), ("b", Call), ("c", Call), ("", Query)];
             let held =
                 requests.map(|(topic, purpose)| take_all(&mut budget, service, topic, purpose));
             assert_eq!(held, expected);

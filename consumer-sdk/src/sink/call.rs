@@ -17,30 +17,24 @@ pub const ABANDONED_AFTER: Duration = Duration::from_millis(200);
 /// The limits of a transaction in which a service calls a handler. The lease shortens neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallLimits {
-    /// When the service cancels the call. `None` keeps the sink's timeouts, and lets a combiner cancel it.
-    pub deadline: Option<Duration>,
+    /// When the service cancels the call.
+    pub deadline: Duration,
     /// Whether the user has set the sink's idle timeout, which then applies even if it equals the default.
     pub limits_pauses: bool,
 }
 
 impl CallLimits {
-    /// The longest wait for the response to a statement; `None` keeps the sink's.
+    /// The longest wait for the response to a statement.
     #[must_use]
-    pub fn response_max(self) -> Option<Duration> {
-        self.deadline.map(|deadline| deadline.saturating_add(MARGIN))
+    pub const fn response_max(self) -> Duration {
+        self.deadline.saturating_add(MARGIN)
     }
 
     /// The longest pause between two statements, in a sink whose idle timeout is `setting`.
     #[must_use]
     pub fn pause_max(self, setting: Duration, default: Duration) -> Duration {
         let is_set = self.limits_pauses || setting != default;
-        self.response_max().filter(|_| !is_set).unwrap_or(setting)
-    }
-
-    /// The statement timeout in a sink whose setting is `setting`; `None` keeps that of the session.
-    #[must_use]
-    pub fn statement_max(self, setting: Duration, default: Duration) -> Option<Duration> {
-        (self.deadline.is_none() || setting != default).then_some(setting)
+        if is_set { setting } else { self.response_max() }
     }
 }
 
@@ -93,16 +87,9 @@ mod tests {
 
     #[test]
     fn deadline_replaces_the_timeouts_that_the_user_has_not_set() {
-        let call = CallLimits { deadline: Some(Duration::from_secs(300)), limits_pauses: false };
+        let call = CallLimits { deadline: Duration::from_secs(300), limits_pauses: false };
         assert_eq!(call.pause_max(DEFAULT, DEFAULT), Duration::from_secs(302));
-        assert_eq!(call.statement_max(DEFAULT, DEFAULT), None);
-
         assert_eq!(call.pause_max(CHANGED, DEFAULT), CHANGED);
-        assert_eq!(call.statement_max(CHANGED, DEFAULT), Some(CHANGED));
         assert_eq!(CallLimits { limits_pauses: true, ..call }.pause_max(DEFAULT, DEFAULT), DEFAULT);
-
-        let shared = CallLimits { deadline: None, ..call };
-        assert_eq!(shared.pause_max(DEFAULT, DEFAULT), DEFAULT);
-        assert_eq!(shared.statement_max(DEFAULT, DEFAULT), Some(DEFAULT));
     }
 }

@@ -15,6 +15,8 @@ mod fence;
 mod idle;
 mod login;
 mod owner;
+#[doc(hidden)]
+pub mod poll;
 mod pooler;
 mod reconnect;
 mod recorder;
@@ -24,7 +26,7 @@ mod share;
 mod store;
 
 #[doc(hidden)]
-pub use budget::{CallLimit, Purpose, handler_connections};
+pub use budget::{Purpose, handler_connections};
 #[doc(hidden)]
 pub use call::{
     ABANDONED_AFTER, Activity, CallLimits, ENDED_BY_HANDLER, PendingStatement, PendingStatements,

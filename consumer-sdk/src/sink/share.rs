@@ -5,9 +5,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tenure_model::TopicName;
 use tokio::sync::Notify;
-use tokio::sync::futures::Notified;
 
-use super::budget::{Budget, CallLimit, Purpose, handler_connections};
+use super::budget::{Budget, Purpose, handler_connections};
 
 /// The budget of one pool.
 #[derive(Debug, Default)]
@@ -21,31 +20,24 @@ pub struct PoolBudget {
 pub struct Share {
     pool: Arc<PoolBudget>,
     service: u64,
-    handler_count: usize,
 }
 
-/// A request for a connection, and once that is granted, the right to it. Dropping it ends both.
+/// The right to a connection, until it is dropped.
 #[derive(Debug)]
 pub struct Claim {
     pool: Arc<PoolBudget>,
     number: u64,
-    purpose: Purpose,
 }
 
 impl PoolBudget {
     /// Adds a service that uses at most `connections_max` connections.
-    pub fn join(self: &Arc<Self>, connections_max: usize, limits: Vec<CallLimit>) -> Arc<Share> {
-        self.join_with(connections_max, handler_connections(connections_max), limits)
+    pub fn join(self: &Arc<Self>, connections_max: usize) -> Arc<Share> {
+        self.join_with(connections_max, handler_connections(connections_max))
     }
 
-    fn join_with(
-        self: &Arc<Self>,
-        connections_max: usize,
-        handler_count: usize,
-        limits: Vec<CallLimit>,
-    ) -> Arc<Share> {
-        let service = self.change(|budget| budget.join(connections_max, handler_count, limits));
-        Arc::new(Share { pool: Arc::clone(self), service, handler_count })
+    fn join_with(self: &Arc<Self>, connections_max: usize, handler_count: usize) -> Arc<Share> {
+        let service = self.change(|budget| budget.join(connections_max, handler_count));
+        Arc::new(Share { pool: Arc::clone(self), service })
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Budget) -> T) -> T {
@@ -65,7 +57,7 @@ impl Share {
     /// The share of a pool's only service.
     #[must_use]
     pub fn alone(connections_max: usize) -> Arc<Self> {
-        Arc::<PoolBudget>::default().join(connections_max, Vec::new())
+        Arc::<PoolBudget>::default().join(connections_max)
     }
 
     /// The same if Tenure's queries use other connections than those of the application's pool of `pool_size`.
@@ -73,7 +65,7 @@ impl Share {
     pub fn without_queries(connections_max: usize, pool_size: usize) -> Arc<Self> {
         // Handlers that hold the whole pool, and also query through it, would wait for each other.
         let count = connections_max.min(pool_size.saturating_sub(1)).max(1);
-        Arc::<PoolBudget>::default().join_with(count, count, Vec::new())
+        Arc::<PoolBudget>::default().join_with(count, count)
     }
 
     /// Declares that the service has only one topic, so that no connection is kept for others.
@@ -81,48 +73,18 @@ impl Share {
         self.pool.change(|budget| budget.declare_one_topic(self.service));
     }
 
-    /// How many transactions of handlers can run at once.
-    #[must_use]
-    pub const fn handler_count(&self) -> usize {
-        self.handler_count
-    }
-
-    /// Requests a connection without waiting for it.
-    #[must_use]
-    pub fn request(&self, topic: Option<TopicName>, purpose: Purpose) -> Claim {
-        let number = self.pool.change(|budget| budget.request(self.service, topic, purpose));
-        Claim { pool: Arc::clone(&self.pool), number, purpose }
-    }
-
-    /// Completes when any request is granted after this call.
-    pub fn next_grant(&self) -> Notified<'_> {
-        self.pool.granted.notified()
-    }
-
     /// Requests a connection, and waits until it is granted.
     pub async fn claim(&self, topic: Option<TopicName>, purpose: Purpose) -> Claim {
-        let claim = self.request(topic, purpose);
+        let number = self.pool.change(|budget| budget.request(self.service, topic, purpose));
+        let claim = Claim { pool: Arc::clone(&self.pool), number };
+
         loop {
-            let granted = self.next_grant();
-            if claim.is_granted() {
+            let granted = self.pool.granted.notified();
+            if self.pool.budget.lock().is_granted(number) {
                 return claim;
             }
             granted.await;
         }
-    }
-}
-
-impl Claim {
-    /// Whether its holder may take a connection.
-    #[must_use]
-    pub fn is_granted(&self) -> bool {
-        self.pool.budget.lock().is_granted(self.number)
-    }
-
-    /// What it was requested for.
-    #[must_use]
-    pub const fn purpose(&self) -> Purpose {
-        self.purpose
     }
 }
 

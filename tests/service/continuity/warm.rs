@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 
 use tenure_harness::pipeline::Stage::Handler;
+use tenure_harness::pipeline::driver::PARALLEL;
 use tenure_harness::pipeline::{LONG_PAUSES, TIMEOUT};
 use tenure_harness::servers::Kafka;
 use tenure_harness::servers::kafka::KafkaProxy;
@@ -36,7 +37,7 @@ fn python_successor_prefetches_at_a_join_and_at_a_shutdown() {
 fn deployment_is_warm(driver: Driver) {
     let Some(mut group) = WorkerGroup::new(driver, PARTITIONS) else { return };
     group.replace_cluster(Cluster::start_with(1, PATIENT_NODE));
-    let mut old = group.start(&[LONG_PAUSES, ("TENURE_SHUTDOWN_TIMEOUT", "10m")]);
+    let mut old = group.start(&[LONG_PAUSES, PARALLEL, ("TENURE_SHUTDOWN_TIMEOUT", "10m")]);
     (0..EARLIER_RECORDS).for_each(|_| group.submit_all());
     group.audit();
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_harness::pipeline::Stage::Handler;
-use tenure_harness::pipeline::driver::Driver;
+use tenure_harness::pipeline::driver::{Driver, PARALLEL};
 use tenure_harness::pipeline::{Database, LONG_LEASE, Script};
 
 use super::{programs, records, scenario};
@@ -30,7 +30,7 @@ pub(super) fn each_record_has_one_effect_behind_a_pooler(driver: Driver) {
 /// Five is the default share of a pool of ten.
 pub(super) fn service_keeps_to_its_share_of_the_pool(driver: Driver) {
     let Some(pipeline) = driver.pipeline(8) else { return };
-    let worker = driver.start(&pipeline, &[LONG_LEASE, ("TENURE_CONNECTIONS_MAX", "5")]);
+    let worker = driver.start(&pipeline, &[LONG_LEASE, PARALLEL, ("TENURE_CONNECTIONS_MAX", "5")]);
     let blocked = Script::at(Handler).sleep(Duration::from_secs(240));
 
     pipeline.submit_together(&Vec::from_iter((0..8).map(|partition| (partition, blocked.clone()))));

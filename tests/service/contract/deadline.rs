@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tenure_harness::pipeline::Stage::Handler;
-use tenure_harness::pipeline::driver::{BATCHES, Driver, Language, STEPS};
+use tenure_harness::pipeline::driver::{BATCHES, Driver, Language, PARALLEL, STEPS};
 use tenure_harness::pipeline::{
     Database, Dialect, LONG_LEASE, Pipeline, Script, Stage, TIMEOUT, Worker,
 };
@@ -44,7 +44,7 @@ fn slow_calls_commit(driver: Driver, variables: &[(&str, &str)]) {
     pipeline.submit(0, &Script::at(Handler).sleep(SLOW));
     pipeline.submit_to(&other, 0, &counted().sql(&sleep_sql(driver, &SLOW.as_secs().to_string())));
 
-    let worker = driver.start(&pipeline, variables);
+    let worker = driver.start(&pipeline, &[variables, &[PARALLEL]].concat());
 
     pipeline.audit();
     assert_eq!(call_count(&worker), 2);
@@ -93,7 +93,7 @@ pub(super) fn submit_hanging_calls(pipeline: &Pipeline, stages: &[Stage]) {
 /// The Rust worker has two threads.
 pub(super) fn process_exits_when_calls_block_all_its_threads(driver: Driver) {
     let Some(pipeline) = driver.pipeline(2) else { return };
-    let variables = [("BLOCKING", "on"), ("TENURE_CALL_DEADLINE", "1s")];
+    let variables = [PARALLEL, ("BLOCKING", "on"), ("TENURE_CALL_DEADLINE", "1s")];
     let mut worker = driver.start(&pipeline, &variables);
 
     (0..2).for_each(|partition| pipeline.submit(partition, &Script::at(Handler).sleep(HOUR)));
@@ -104,7 +104,7 @@ pub(super) fn process_exits_when_calls_block_all_its_threads(driver: Driver) {
 
 pub(super) fn slow_call_that_blocks_another_is_named_instead_of_its_lock(driver: Driver) {
     let Some(pipeline) = driver.pipeline(2) else { return };
-    let _worker = driver.start(&pipeline, &[]);
+    let _worker = driver.start(&pipeline, &[PARALLEL]);
     let locking = Script::at(Handler).sql("SELECT pg_advisory_xact_lock(1)");
     pipeline.submit(0, &locking.clone().sql(&sleep_sql(driver, "3600")).times(1));
     pipeline.db.reaches(sleepers(driver), "1");
@@ -150,7 +150,7 @@ pub(super) fn suspended_owner_with_row_locks_is_replaced_behind_a_pooler(driver:
 
 /// The call of partition 0 is idle, and that of partition 1 is in a statement. Both have written a row.
 fn replace_suspended_owner(driver: Driver, pipeline: &Pipeline, url: &str) {
-    let variables = [LONG_LEASE, ("DATABASE_URL", url)];
+    let variables = [LONG_LEASE, PARALLEL, ("DATABASE_URL", url)];
     let owner = driver.start(pipeline, &variables);
     let increment = |id: i32| format!("UPDATE counters SET count = count + 1 WHERE id = {id}");
     let pause = sleep_sql(driver, "(SELECT seconds FROM pauses)");
@@ -196,7 +196,7 @@ pub(super) fn statement_is_cancelled_when_the_lease_ends(driver: Driver) {
 pub(super) fn call_on_a_silent_connection_is_repeated_on_a_new_one(driver: Driver) {
     let Some(pipeline) = driver.pipeline(2) else { return };
     let (proxy, url) = pipeline.db.proxy();
-    let worker = driver.start(&pipeline, &[("DATABASE_URL", &url)]);
+    let worker = driver.start(&pipeline, &[PARALLEL, ("DATABASE_URL", &url)]);
     worker.close_gate("inserted");
     pipeline.submit(0, &Script::at(Handler).gate("inserted").sql("SELECT 1"));
     worker.reaches("inserted");

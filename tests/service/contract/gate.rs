@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use tenure_harness::pipeline::Stage::{self, Before, Handler};
-use tenure_harness::pipeline::driver::Driver;
+use tenure_harness::pipeline::driver::{Driver, PARALLEL};
 use tenure_harness::pipeline::{Pipeline, Script, TIMEOUT, Worker, eventually};
 
 use super::opinions::{PATIENT, fails_on, has_metric};
@@ -70,7 +70,9 @@ pub(super) fn rejecting_release_halts_until_it_is_accepted(driver: Driver) {
 
 pub(super) fn hanging_release_halts_and_loses_its_partitions(driver: Driver) {
     std::thread::scope(|scope| {
-        scope.spawn(|| hang(driver, Handler, &[]));
+        // The only call of a process keeps its own partition until its deadline.
+        scope.spawn(|| hang(driver, Handler, &[("TENURE_CALL_DEADLINE", "45s")]));
+        scope.spawn(|| hang(driver, Handler, &[PARALLEL]));
         hang(driver, Before, &[("STEPS", "4")]);
     });
 }

@@ -5,7 +5,7 @@ use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use tenure_harness::pipeline::Stage::{Before, Handler};
-use tenure_harness::pipeline::driver::{BATCHES, Driver, SHARING, STEPS};
+use tenure_harness::pipeline::driver::{BATCHES, Driver, PARALLEL, SHARING, STEPS};
 use tenure_harness::pipeline::{LONG_LEASE, LONG_PAUSES, Pipeline, Script, Worker, eventually};
 use tenure_harness::wait::assert_elapsed;
 
@@ -81,7 +81,7 @@ fn lock_table(driver: Driver, variables: &[(&str, &str)], duration: Duration) ->
     let mut pipeline = driver.pipeline(24)?;
     let other = pipeline.add_topic(4);
     pipeline.db.sql("CREATE TABLE locked (id int)");
-    let _worker = driver.start(&pipeline, variables);
+    let _worker = driver.start(&pipeline, &[variables, &[PARALLEL]].concat());
     wait_for_owners(&pipeline, 28, 1);
 
     pipeline.db.sql("BEGIN; LOCK locked");
@@ -187,16 +187,15 @@ fn provoke_deadlocks(pipeline: &Pipeline) {
     pipeline.db.sql("SELECT pg_sleep(0.3); SELECT pg_advisory_unlock(-1)");
 }
 
-/// Partitions 0 and 1 deadlock. So do 2 and 3, which the server does not notice.
-pub(super) fn first_deadlock_ends_the_others(driver: Driver) {
+/// Each process has a partition, and they deadlock in pairs.
+pub(super) fn processes_recover_from_deadlocks(driver: Driver) {
     let Some(pipeline) = driver.pipeline(4) else { return };
     let _workers = [(); 4].map(|()| driver.start(&pipeline, &[SHARING, LONG_LEASE]));
     wait_for_owners(&pipeline, 4, 4);
 
     pipeline.db.sql("SELECT pg_advisory_lock(9)");
-    for (partition, timeout) in [(0, "1s"), (1, "1s"), (2, "1h"), (3, "1h")] {
+    for partition in 0..4 {
         let script = Script::at(Handler)
-            .sql(&format!("SET LOCAL deadlock_timeout = '{timeout}'"))
             .sql(&format!("SELECT pg_advisory_xact_lock({partition})"))
             .sql("SELECT pg_advisory_xact_lock_shared(9)")
             .sql(&format!("SELECT pg_advisory_xact_lock({})", partition ^ 1));
@@ -206,7 +205,6 @@ pub(super) fn first_deadlock_ends_the_others(driver: Driver) {
     pipeline.db.reaches(waiting, "4");
     pipeline.db.sql("SELECT pg_advisory_unlock(9)");
 
-    // The statement timeout is 10 s.
     pipeline.audit();
     assert_at_most(Some(pipeline.longest_delay("true")), Duration::from_secs(7));
 }
@@ -220,7 +218,8 @@ pub(super) fn shared_counters_stay_exact_while_the_holder_of_the_serial_lock_is_
     wait_for_owners(&pipeline, 2, 2);
 
     // The conflict makes the owner of partition 0 repeat its transaction under the serial lock.
-    let conflict = "DO $$ BEGIN RAISE EXCEPTION USING ERRCODE = '40P01'; END $$";
+    let conflict =
+        "DO $$ BEGIN PERFORM pg_sleep(1); RAISE EXCEPTION USING ERRCODE = '40P01'; END $$";
     let counting = Script::at(Handler).sql(&upsert(0));
     workers.iter().for_each(|worker| worker.close_gate("holder"));
     let conflicting = Script::at(Handler).sql(conflict).times(1);
@@ -234,7 +233,6 @@ pub(super) fn shared_counters_stay_exact_while_the_holder_of_the_serial_lock_is_
         pipeline.submit_together(&[(0, conflicting), (0, holding)]);
     }
 
-    // A shared transaction is cancelled after 2 s, and its repetition keeps the lock.
     pipeline.db.reaches(&serial_lock_is_held(&pipeline, "3 s"), "t");
     let holder = workers.iter().find(|worker| worker.has_reached("holder")).unwrap();
     holder.process.pause();
@@ -317,7 +315,7 @@ fn serial_lock_is_held(pipeline: &Pipeline, interval: &str) -> String {
         "SELECT count(*) > 0 FROM pg_locks JOIN pg_stat_activity USING (pid) \
          WHERE locktype = 'advisory' AND granted AND state = 'idle in transaction' \
          AND state_change < clock_timestamp() - interval '{interval}' \
-         AND (classid::bigint << 32 | objid::bigint) = hashtextextended('tenure_serial/{}/', 0)",
+         AND (classid::bigint << 32 | objid::bigint) = hashtextextended('tenure_shared/{}/', 0)",
         pipeline.name
     )
 }
@@ -341,7 +339,7 @@ fn partitions_of_running_workers(pipeline: &Pipeline) -> Vec<(String, i32)> {
 
 fn start_counting(driver: Driver, pipeline: &Pipeline, variables: &[(&str, &str)]) -> [Worker; 3] {
     pipeline.db.sql(COUNTERS);
-    let workers = [(); 3].map(|()| driver.start(pipeline, variables));
+    let workers = [(); 3].map(|()| driver.start(pipeline, &[variables, &[PARALLEL]].concat()));
     wait_for_owners(pipeline, usize::from(COUNTER_PARTITIONS) * pipeline.topics.len(), 3);
     workers
 }

@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use tenure_harness::pipeline::Stage::{Before, Decoder, Handler};
-use tenure_harness::pipeline::driver::{Driver, STEPS};
+use tenure_harness::pipeline::driver::{Driver, PARALLEL, STEPS};
 use tenure_harness::pipeline::{Outcome, Pipeline, Script, TIMEOUT, Worker, eventually};
 use tenure_harness::servers::kafka::KafkaProxy;
 
@@ -31,6 +31,31 @@ pub(super) fn each_record_is_handled_or_in_the_letter_topic(driver: Driver) {
     pipeline.audit();
 
     skip_keeps_its_record(&pipeline);
+}
+
+/// The handler's thread gets these records together. The slow calls add up to more than the deadline.
+pub(super) fn each_call_of_a_backlog_has_its_own_error_and_deadline(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    for offset in 0..100 {
+        let script = match offset {
+            10 => Script::at(Handler).fail("not yet").times(2),
+            20 => Script::at(Handler).reject("invalid"),
+            30 => Script::at(Decoder).fail("not yet").times(2),
+            40 => Script::at(Decoder).reject("invalid"),
+            50 => Script::at(Handler).sleep(Duration::from_secs(3600)).times(1),
+            60..63 => Script::at(Handler).sleep(Duration::from_millis(1500)),
+            _ => Script::default(),
+        };
+        pipeline.submit(0, &script);
+    }
+    pipeline.flush();
+
+    let worker = driver.start(&pipeline, &[PATIENT, HANG_DEADLINE]);
+    pipeline.audit();
+
+    let repeated = "SELECT record_offset FROM handled GROUP BY 1 HAVING count(*) > 1";
+    assert_eq!(pipeline.db.sql(repeated), "");
+    assert!(worker.prints("its deadline").contains("record 50"));
 }
 
 fn kill_before_the_acknowledgement_of_a_letter(driver: Driver, pipeline: &Pipeline) {
@@ -108,7 +133,8 @@ pub(super) fn wait_for_a_thread_does_not_count_towards_the_deadline(driver: Driv
         pipeline.submit(partition, &Script::at(Handler).sleep(Duration::from_secs(1)));
     }
 
-    let variables = [PATIENT, ("TENURE_CONNECTIONS_MAX", "2"), ("TENURE_CALL_DEADLINE", "4s")];
+    let variables =
+        [PATIENT, PARALLEL, ("TENURE_CONNECTIONS_MAX", "2"), ("TENURE_CALL_DEADLINE", "4s")];
     let worker = driver.start(&pipeline, &variables);
 
     pipeline.audit();

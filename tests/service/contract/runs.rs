@@ -5,7 +5,7 @@
 use std::thread;
 
 use tenure_harness::pipeline::Stage::Handler;
-use tenure_harness::pipeline::driver::Driver;
+use tenure_harness::pipeline::driver::{Driver, PARALLEL};
 use tenure_harness::pipeline::{Database, LONG_LEASE, Pipeline, Script, Worker, eventually};
 use tenure_harness::proxy::{Direction, Proxy};
 use tenure_harness::servers::{PgBouncer, SERVICE, require};
@@ -67,7 +67,7 @@ pub(super) fn run_survives_a_fault_at_each_point_behind_a_pooler(driver: Driver)
 }
 
 fn cause_faults(driver: Driver, pipeline: &Pipeline, proxy: &Proxy, url: &str) {
-    let start = || driver.start(pipeline, &[LONG_LEASE, ("DATABASE_URL", url)]);
+    let start = || driver.start(pipeline, &[LONG_LEASE, PARALLEL, ("DATABASE_URL", url)]);
     let owner = start();
 
     pipeline.db.sql(GATES);

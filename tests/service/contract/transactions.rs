@@ -109,21 +109,6 @@ pub(super) fn handler_has_the_isolation_level_and_the_timeouts_of_its_role(drive
     assert_eq!(pipeline.db.sql(EFFECTS), "2s 3min 7min repeatable read");
 }
 
-/// In a shared transaction, Tenure's statement timeout is 10 s.
-pub(super) fn handler_catches_its_own_timeout_but_not_that_of_tenure(driver: Driver) {
-    let Some(pipeline) = driver.pipeline(1) else { return };
-    pipeline.db.sql(FAILURES);
-    pipeline.submit(0, &catching("timeout", "", &[&failing_once(&pipeline, "timeout", "NULL")]));
-    pipeline.submit(0, &catching_own_timeout(""));
-    pipeline.flush();
-
-    let _worker = driver.start(&pipeline, &[LONG_LEASE, LONG_PAUSES]);
-
-    pipeline.audit();
-    assert_eq!(pipeline.db.sql(EFFECTS), "timeout");
-}
-
-/// A rival's cancellation has the same SQLSTATE, so the handler can catch it only in a serial repetition.
 pub(super) fn handler_catches_its_own_timeout_of_several_seconds(driver: Driver) {
     let Some(pipeline) = driver.pipeline(1) else { return };
     let statements = ["SET LOCAL statement_timeout = '3s'", "SELECT fail(NULL)"];

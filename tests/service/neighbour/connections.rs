@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tempfile::NamedTempFile;
 use tenure_harness::pipeline::Stage::Handler;
+use tenure_harness::pipeline::driver::PARALLEL;
 use tenure_harness::pipeline::{
     Database, Dialect, LONG_LEASE, Pipeline, Script, Worker, eventually,
 };
@@ -52,7 +53,8 @@ pub(super) fn connections_of_the_previous_user_are_replaced(driver: Driver) {
         user
     };
     let previous = issue();
-    let worker = driver.start(&pipeline, &[("DATABASE_USER_FILE", file.path().to_str().unwrap())]);
+    let worker =
+        driver.start(&pipeline, &[PARALLEL, ("DATABASE_USER_FILE", file.path().to_str().unwrap())]);
     burst(&pipeline, &worker, 3);
 
     issue();
@@ -65,7 +67,7 @@ pub(super) fn connections_of_the_previous_user_are_replaced(driver: Driver) {
 pub(super) fn closed_idle_connections_cost_at_most_two_attempts(driver: Driver) {
     let Some(pipeline) = driver.pipeline(3) else { return };
     let (proxy, url) = pipeline.db.proxy();
-    let worker = driver.start(&pipeline, &[LONG_LEASE, ("DATABASE_URL", &url)]);
+    let worker = driver.start(&pipeline, &[LONG_LEASE, PARALLEL, ("DATABASE_URL", &url)]);
     burst(&pipeline, &worker, 3);
 
     proxy.cut();
@@ -77,7 +79,7 @@ pub(super) fn closed_idle_connections_cost_at_most_two_attempts(driver: Driver) 
 
 pub(super) fn connections_of_a_burst_are_closed_after_a_minute(driver: Driver) {
     let Some(pipeline) = driver.pipeline(8) else { return };
-    let worker = driver.start(&pipeline, &[]);
+    let worker = driver.start(&pipeline, &[PARALLEL]);
     burst(&pipeline, &worker, 8);
     assert!(sessions(&pipeline.db).len() >= 8);
 
@@ -91,7 +93,8 @@ pub(super) fn connections_of_a_burst_are_closed_after_a_minute(driver: Driver) {
 /// Calls hold all server connections for longer than a probe or a `BEGIN` may otherwise take.
 pub(super) fn queue_of_a_pooler_is_no_outage(driver: Driver) {
     let Some((pipeline, _servers, url)) = behind_a_pooler(driver, 8) else { return };
-    let variables = [LONG_LEASE, ("DATABASE_URL", &url), ("TENURE_CONNECTIONS_MAX", "16")];
+    let variables =
+        [LONG_LEASE, PARALLEL, ("DATABASE_URL", &url), ("TENURE_CONNECTIONS_MAX", "16")];
     let worker = driver.start(&pipeline, &variables);
     (0..8).for_each(|partition| pipeline.submit(partition, &Script::default()));
     pipeline.audit();

@@ -8,7 +8,6 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{BoxError, FenceStore, SinkError};
 use tenure_stored::{Change, Disclosure};
 
-use crate::home::Work;
 use crate::home::{Claim, Home, Transaction, claim};
 use crate::route::condition::Unselected;
 use crate::route::delivery::{Delivery, Origin};
@@ -16,7 +15,10 @@ use crate::route::rejection::{Fate, describe};
 use crate::route::{Entry, Route};
 use crate::stored::letter_table::LetterTable;
 use crate::stored::records::DeadLetter;
-use crate::worker::{Series, Worker};
+use crate::worker::Worker;
+
+/// A letter's route, its entry unless it is skipped, and its deletion.
+type PreparedRetry<X> = (Arc<dyn Route<X>>, Vec<Entry>, Change);
 
 /// The dead letters of a service. Needs only the database, and works while the service runs elsewhere.
 pub struct DeadLetters<X: Transaction> {
@@ -88,14 +90,14 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
 
     /// The inner error concerns only this letter.
     async fn retry_as(&self, claim: &mut Claim<H>, id: &str) -> Result<Result<(), BoxError>> {
-        let work = match self.prepare(&claim.grant, id).await {
-            Ok(work) => work,
+        let (route, entries, change) = match self.prepare(&claim.grant, id).await {
+            Ok(prepared) => prepared,
             Err(error) => return Ok(Err(error)),
         };
-        let record = work.entries.first().map(|entry| Arc::clone(&entry.record));
+        let record = entries.first().map(|entry| Arc::clone(&entry.record));
 
-        let series = &mut Series::default();
-        match self.worker.write(&claim.grant, &mut claim.writer, work, claim.resume, series).await {
+        let Claim { grant, writer, resume } = claim;
+        match self.worker.write_alone(grant, writer, &route, entries, vec![change], *resume).await {
             Err(SinkError::Rejected(error) | SinkError::Transient { source: error, .. }) => {
                 Ok(Err(error))
             }
@@ -114,7 +116,7 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
         DeadLetter::decode(rows.first().context("it is not in the table")?)
     }
 
-    async fn prepare(&self, grant: &Grant, id: &str) -> Result<Work<X>, BoxError> {
+    async fn prepare(&self, grant: &Grant, id: &str) -> Result<PreparedRetry<X>, BoxError> {
         if self.worker.store(Disclosure::Whole).is_read_again(id).await? {
             return Err("the group's offset is before it, so the service will read it again".into());
         }
@@ -133,7 +135,7 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
                 Some(_) | None => return Err(error),
             },
         };
-        Ok(self.worker.work(&route, entries, vec![Change::TakeLetter(letter.id)], true))
+        Ok((route, entries, Change::TakeLetter(letter.id)))
     }
 
     fn table(&self) -> &LetterTable {

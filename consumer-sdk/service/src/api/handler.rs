@@ -158,6 +158,10 @@ where
         &self.sharing
     }
 
+    fn shares(&self) -> bool {
+        self.sharing.is_shared()
+    }
+
     fn handle<'a>(&'a self, transaction: &'a mut X, entries: Vec<Entry>) -> Handled<'a> {
         let messages: Vec<_> = entries.into_iter().map(|entry| self.topic.message(entry)).collect();
         match &self.call {
@@ -168,12 +172,22 @@ where
                 call(messages, transaction).await
             }),
             Call::PerMessage(call) => Box::pin(async move {
+                let run = transaction.run().cloned();
                 for message in messages {
                     ensure_open(transaction).await?;
+                    if run.as_ref().is_some_and(|run| !run.start_call()) {
+                        break;
+                    }
 
-                    message.record.note_call();
+                    let record = Arc::clone(&message.record);
+                    record.note_call();
                     let span = message.span();
                     call(message, transaction).instrument(span).await?;
+
+                    // The callbacks of a record precede the call of the next.
+                    if let Some(run) = run.as_ref().filter(|_| record.has_callbacks()) {
+                        run.stop();
+                    }
                 }
                 Ok(())
             }),

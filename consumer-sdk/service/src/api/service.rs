@@ -11,7 +11,6 @@ use std::sync::Arc;
 use anyhow::{Result, bail};
 use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::offsets::CoordinatorOffsets;
-use tenure_sdk::sink::CallLimit;
 use tenure_sdk::source::RecordSource;
 
 use crate::api::dead_letters::DeadLetters;
@@ -29,6 +28,7 @@ use crate::route::table::{Added, Routes};
 use crate::settings::Settings;
 use crate::startup;
 use crate::startup::identity::check_sink;
+use crate::turns::CallLimit;
 use crate::worker::Worker;
 
 type Builder = ConsumerBuilder<CoordinatorOffsets>;
@@ -92,7 +92,7 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
         Service { plan: self.plan, state }
     }
 
-    /// Calls `handler` for each message of `topic`, in order within a partition, and each in its own transaction.
+    /// Calls `handler` for each message of `topic`, one at a time, and each in its own transaction.
     pub fn on<T, B, A>(
         self,
         topic: impl Into<Topic<T, B>>,
@@ -136,7 +136,7 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
         self
     }
 
-    /// Makes calls of handlers wait for their turn, before their deadline starts. For a language binding without a pool.
+    /// Replaces the service's one call at a time for the topics of `limits`. For a language binding.
     #[doc(hidden)]
     pub fn limit_calls(mut self, limits: Vec<CallLimit>) -> Self {
         self.plan.call_limits.extend(limits);

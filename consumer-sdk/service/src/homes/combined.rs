@@ -5,17 +5,18 @@ mod session;
 mod set_up;
 
 use std::error::Error;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tenure_sdk::ConsumerBuilder;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::model::NextOffset;
+use tenure_sdk::model::{NextOffset, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::rows::Rows;
 use tenure_sdk::sink::{ErrorClass, FenceStore, FenceWriter, Reconnect, SinkError};
 use tenure_sink_postgres::statements::Watch;
 use tenure_sink_postgres::{
-    Combiner, CombinerSettings, Driver, Part, PostgresSettings, PostgresUrl, sql,
+    Combiner, CombinerSettings, Driver, Part, PostgresSettings, PostgresUrl, Ticket, sql,
 };
 
 use crate::dialect::Dialect;
@@ -65,12 +66,7 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         }
 
         let mut limits = CombinerSettings::default();
-        limits.records_max = settings.batch.records;
-        limits.wait = settings.batch.wait;
         limits.parallel_max = connections_max.div_ceil(2);
-        if !settings.shared_transactions {
-            limits.partitions_max = 1;
-        }
 
         let session = driver.statements().session().clone();
         Self::new(driver, limits, move |tx, works| apply(tx, works, session.restore()))
@@ -83,21 +79,30 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
     fn write<'a>(
         &'a self,
         writer: &'a mut FenceWriter<Self>,
-        work: Work<X>,
+        mut work: Work<X>,
         next: NextOffset,
     ) -> Pending<'a, ()> {
-        let record_count = work.entries.len() + work.changes.len();
-        let Work { is_urgent, is_own, limits, following, .. } = work;
-        let runs = work.runs.clone();
+        let record_count = work.entries.len();
+        let ticket = work.ticket.take();
+        let place = work.place.take();
+        let Work { is_own, limits, .. } = work;
 
         let part = Part::new(work, record_count)
-            .urgent(is_urgent)
             .own(is_own)
             .limited(limits)
             .with_callbacks(Work::has_callbacks)
             .on_unfenced(report_unfenced)
-            .in_runs(runs, following);
+            .followed_by(Work::following)
+            .admitted(ticket, place);
         writer.write(part, next)
+    }
+
+    fn take_ticket<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        is_shared: bool,
+    ) -> BoxFuture<'a, Option<Arc<Ticket>>> {
+        Box::pin(async move { Some(Self::take_ticket(self, topic, is_shared).await) })
     }
 
     fn as_sink(&self) -> Option<&Self> {

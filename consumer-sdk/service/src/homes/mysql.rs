@@ -69,9 +69,8 @@ impl Home for MysqlSink {
         })
     }
 
-    /// No transaction spans partitions, so handlers that share transactions need no shorter limits.
     fn open(sink: Self, settings: &Settings) -> Result<Self, SinkError> {
-        let deadline = Some(settings.deadline());
+        let deadline = settings.deadline();
         Ok(sink.limited(CallLimits { deadline, limits_pauses: settings.has_idle_timeout }))
     }
 

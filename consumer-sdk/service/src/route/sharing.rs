@@ -32,7 +32,9 @@ impl Sharing {
         }
     }
 
-    pub(crate) fn is_shared(&self) -> bool {
+    /// Whether the next messages may share a call or a transaction.
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
         self.is_shared.load(Ordering::Relaxed)
     }
 
@@ -61,7 +63,7 @@ impl Sharing {
         if self.is_undecided() && !self.is_shared.swap(true, Ordering::Relaxed) {
             tracing::info!(
                 %topic,
-                "a handler queues writes, so its messages share transactions from now on, and may pause for only a few seconds; its option share_transactions can forbid that"
+                "a handler queues writes, so its messages share transactions from now on; its option share_transactions can forbid that"
             );
         }
     }

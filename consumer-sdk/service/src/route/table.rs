@@ -140,8 +140,13 @@ impl<X: Send + 'static> Routes<X> {
         reachable
     }
 
-    /// One route for a result of [`Routes::select`].
+    /// The handlers for a result of [`Routes::select`].
+    pub(crate) fn handlers(&self, selected: &[usize]) -> Vec<Arc<dyn Route<X>>> {
+        selected.iter().map(|at| Arc::clone(&self.handlers[*at])).collect()
+    }
+
+    /// One route for those handlers.
     pub(crate) fn combine(&self, selected: &[usize]) -> Arc<dyn Route<X>> {
-        router::combine(selected.iter().map(|at| Arc::clone(&self.handlers[*at])).collect())
+        router::combine(self.handlers(selected))
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use tenure_identity::{Credentials, read_authorities, read_key_pair};
 use tenure_kafka::ServiceProperties;
+use tenure_sdk::Limits;
 use tenure_sdk::consumer::TruncationPolicy;
 use tenure_sdk::lease::LeaseCheck;
 use tenure_sdk::model::{LabelName, LeaseSettings, LoadSettings, LoadUnit, Takeover};
@@ -19,14 +20,15 @@ use super::Settings;
 /// Also refuses `1M`, which means a month.
 const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
+const BYTES_PER_BATCH_RECORD: usize = 8 * 1024;
+
 type Setter = fn(&mut Settings, &str) -> Result<()>;
 
-/// Builds the table from rows of the form `NAME => field = value`, which may go on with `; flag` for a field that notes it.
+/// Builds the table from rows of the form `NAME => field = value`, with several assignments separated by semicolons.
 macro_rules! variables {
-    (|$text:ident| $($name:literal => $($field:ident).+ = $value:expr $(; $flag:ident)?,)*) => {
+    (|$text:ident| $($name:literal => $($($field:ident).+ = $value:expr);+,)*) => {
         &[$(($name, |settings, $text| {
-            settings.$($field).+ = $value;
-            $(settings.$flag = true;)?
+            $(settings.$($field).+ = $value;)+
             Ok(())
         }),)*]
     };
@@ -41,20 +43,21 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "TENURE_INSTANCE_ID" => instance_id = Some(text.parse()?),
     "TENURE_LABELS" => labels = text.split(',').map(label).collect::<Result<_>>()?,
     "TENURE_HTTP_LISTEN" => http_listen = Some(listen_address(text)?),
-    "TENURE_LEASE_TTL" => lease = LeaseSettings::for_ttl(duration(text)?.as_millis().try_into()?).validate()?; has_lease_ttl,
+    "TENURE_LEASE_TTL" => lease = LeaseSettings::for_ttl(duration(text)?.as_millis().try_into()?).validate()?; has_lease_ttl = true,
     "TENURE_LEASE_CHECK" => lease_check = if switch(text)? { LeaseCheck::On } else { LeaseCheck::Off },
     "TENURE_RESET_POLICY" => reset_policy = reset_policy(text)?,
     "TENURE_SUCCEEDS" => succeeds = Some(text.into()),
     "TENURE_SETTLING_PERIOD" => settling_period = duration(text)?,
     "TENURE_MIRROR" => mirror = Some(text.into()),
-    "TENURE_BATCH_RECORDS" => batch.records = number(text, 1..=1_000_000)?.try_into()?,
+    "TENURE_BATCH_RECORDS" => batch = batch_of(number(text, 1..=1_000_000)?.try_into()?),
+    "TENURE_BATCH_BYTES" => batch.bytes = number(text, 1..=u32::MAX)?.try_into()?,
     "TENURE_BATCH_WAIT" => batch.wait = duration(text)?,
     "TENURE_TRANSACTION_PER_MESSAGE" => transaction_per_message = switch(text)?,
-    "TENURE_ONE_AT_A_TIME" => one_at_a_time = switch(text)?,
+    "TENURE_ONE_AT_A_TIME" => one_at_a_time = switch(text)?; parallel_partitions = !switch(text)?,
     "TENURE_SHARED_TRANSACTIONS" => shared_transactions = switch(text)?,
-    "TENURE_CONNECTIONS_MAX" => connections_max = number(text, 2..=1000)?.try_into()?; has_connections_max,
+    "TENURE_CONNECTIONS_MAX" => connections_max = number(text, 2..=1000)?.try_into()?; has_connections_max = true,
     "TENURE_CALL_DEADLINE" => call_deadline = Some(deadline(text)?),
-    "TENURE_IDLE_IN_TRANSACTION_TIMEOUT" => idle_in_transaction_timeout = duration(text)?; has_idle_timeout,
+    "TENURE_IDLE_IN_TRANSACTION_TIMEOUT" => idle_in_transaction_timeout = duration(text)?; has_idle_timeout = true,
     "TENURE_DEAD_LETTERS_IN_A_ROW" => dead_letters_in_a_row = number(text, 0..=u32::MAX)?,
     "TENURE_DEAD_LETTER_TOPIC" => dead_letter_topic = Some(text.parse()?),
     "TENURE_ATTEMPTS_MAX" => attempts_max = number(text, 1..=u32::MAX)?,
@@ -116,6 +119,12 @@ pub(super) fn read(
 
     ensure!(problems.is_empty(), "invalid settings:\n  {}", problems.join("\n  "));
     Ok(settings)
+}
+
+/// The limits of a batch of up to `records`. A service that asks for more records also gets the bytes for them.
+fn batch_of(records: usize) -> Limits {
+    let bytes = Limits::DEFAULT.bytes.max(records.saturating_mul(BYTES_PER_BATCH_RECORD));
+    Limits { records, bytes, ..Limits::DEFAULT }
 }
 
 /// The other variables take precedence over the file.

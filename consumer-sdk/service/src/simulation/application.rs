@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::database::{Effect, SqlError};
 use super::driver::Tx;
 use super::locks::Mode;
+use crate::gauge::Gauge;
 use crate::route::delivery::Delivery;
 use crate::route::sharing::Sharing;
 use crate::route::{Entry, Route, Value};
@@ -65,6 +66,8 @@ pub(super) struct Step {
 
 pub(super) struct Application {
     pub(super) steps: Arc<Mutex<Vec<Step>>>,
+    /// The running calls of the process's handlers.
+    pub(super) running: Arc<Gauge>,
     pub(super) kinds: Kinds,
     pub(super) concurrency: Option<usize>,
     pub(super) sharing: Sharing,
@@ -145,12 +148,21 @@ impl Route<Tx> for Application {
         &self.sharing
     }
 
+    fn shares(&self) -> bool {
+        self.sharing.is_shared()
+    }
+
     fn handle<'a>(
         &'a self,
         tx: &'a mut Tx,
         entries: Vec<Entry>,
     ) -> BoxFuture<'a, Result<(), BoxError>> {
         Box::pin(async move {
+            let _running = self.running.enter();
+            if self.running.current() > 1 {
+                tx.open.database.count("overlap");
+            }
+
             for entry in entries {
                 // Every database error becomes a rejection, also an outage.
                 valid_if(self.write(tx, &entry.record).await.map_err(reject)?)?;

@@ -4,7 +4,7 @@
 
 use std::cell::Cell;
 
-use super::scenarios;
+use super::{scenarios, turns};
 
 thread_local! {
     static REMOVED: Cell<Option<Protection>> = const { Cell::new(None) };
@@ -32,6 +32,8 @@ pub(super) enum Protection {
     SerialLock,
     /// The wait for that turn is bounded.
     LockWait,
+    /// A process runs one call at a time.
+    Turn,
 }
 
 impl Protection {
@@ -59,6 +61,7 @@ fn safety_needs_each_protection() {
     Protection::Fence.is_missed_by(scenarios::each_record_of_a_run_has_one_effect_under_all_faults);
     Protection::Classifier.is_missed_by(scenarios::outage_that_a_handler_rejects_is_no_dead_letter);
     Protection::OwnTransaction.is_missed_by(scenarios::failure_of_one_record_repeats_no_other);
+    Protection::Turn.is_missed_by(turns::calls_of_a_process_never_overlap_under_all_faults);
     Protection::Streak.is_missed_by(scenarios::partition_stops_after_ten_dead_letters_in_a_row);
 }
 

@@ -194,22 +194,14 @@ impl Transaction {
                 Duration::from_millis(between(text, "least(", ",").parse().unwrap());
         } else if text.contains("_advisory_xact_lock") && Protection::SerialLock.is_removed() {
             self.database.count("lock ignored");
-        } else if text.contains("pg_try_advisory_xact_lock_shared") {
-            let locks = &self.database.locks;
-            locks
-                .acquire(self.id, quoted[0], Mode::Shared, Duration::ZERO)
-                .await
-                .map_err(|_| "22P02")?;
         } else if text.contains("pg_advisory_xact_lock") {
             if Protection::LockWait.is_removed() {
                 self.statement_timeout = Duration::from_secs(3600);
             }
             for call in text.split("pg_advisory_xact_lock").skip(1) {
-                self.lock(between(call, "'", "'"), Mode::Exclusive).await?;
+                let mode = if call.starts_with("_shared") { Mode::Shared } else { Mode::Exclusive };
+                self.lock(between(call, "'", "'"), mode).await?;
             }
-        } else if text.contains("pg_cancel_backend") {
-            let (group, topic) = (quoted[1], quoted[2]);
-            return Ok(self.database.locks.cancel_waiting(topic, group).then(Columns::new));
         } else if text.contains("pg_stat_activity") {
             return Ok(self.has_active_holders(&quoted[1..3]).then(Columns::new));
         } else if text.contains("tenure_fence_register(resource, ") {
@@ -328,10 +320,10 @@ impl Transaction {
         let state = self.database.state.lock();
         let is_active = |id: &TransactionId| {
             state.last_statements.get(id).is_some_and(|at| at.elapsed() < ACTIVE_FOR)
-                || locks.iter().any(|name| self.database.locks.is_waiting(*id, name))
+                || self.database.locks.awaited(*id).is_some_and(|name| !name.starts_with("table"))
         };
         let holders =
-            Vec::from_iter(locks.iter().filter_map(|name| self.database.locks.holder(name)));
+            Vec::from_iter(locks.iter().flat_map(|name| self.database.locks.holders(name)));
         !holders.is_empty() && holders.iter().all(is_active)
     }
 

@@ -22,7 +22,6 @@ pub(super) struct Locks {
     /// The holders of each lock, followed by its waiters.
     queues: Mutex<BTreeMap<String, Vec<(TransactionId, Mode)>>>,
     released: Notify,
-    cancelled: Mutex<BTreeSet<TransactionId>>,
 }
 
 impl Locks {
@@ -39,9 +38,6 @@ impl Locks {
         let granted = async {
             loop {
                 let released = self.released.notified();
-                if self.cancelled.lock().remove(&id) {
-                    return Err("57014");
-                }
                 if blockers(self.queues.lock().get(name).map_or(&[], Vec::as_slice), id).is_empty()
                 {
                     return Ok(());
@@ -71,32 +67,19 @@ impl Locks {
         self.released.notify_waiters();
     }
 
-    /// Cancels each shared holder of `name` that waits for another or for the holder of `serial`, and returns whether
-    /// there are any.
-    pub(super) fn cancel_waiting(&self, name: &str, serial: &str) -> bool {
-        let serial = self.holder(serial);
-        let queues = self.queues.lock();
-        let shared =
-            queues.get(name).into_iter().flatten().take_while(|(_, mode)| *mode == Mode::Shared);
-        let holders = BTreeSet::from_iter(shared.map(|(id, _)| *id));
-
-        let is_waiting = |id: &&TransactionId| {
-            queues
-                .values()
-                .flat_map(|queue| blockers(queue, **id))
-                .any(|other| holders.contains(&other) || Some(other) == serial)
-        };
-        self.cancelled.lock().extend(holders.iter().filter(is_waiting));
-        self.released.notify_waiters();
-        !holders.is_empty()
-    }
-
     pub(super) fn holder(&self, name: &str) -> Option<TransactionId> {
         Some(self.queues.lock().get(name)?.first()?.0)
     }
 
-    pub(super) fn is_waiting(&self, id: TransactionId, name: &str) -> bool {
-        self.queues.lock().get(name).is_some_and(|queue| !blockers(queue, id).is_empty())
+    pub(super) fn holders(&self, name: &str) -> Vec<TransactionId> {
+        let queue = self.queues.lock().get(name).cloned().unwrap_or_default();
+        queue.iter().map(|(id, _)| *id).filter(|id| blockers(&queue, *id).is_empty()).collect()
+    }
+
+    /// The lock that a transaction waits for.
+    pub(super) fn awaited(&self, id: TransactionId) -> Option<String> {
+        let queues = self.queues.lock();
+        Some(queues.iter().find(|(_, queue)| !blockers(queue, id).is_empty())?.0.clone())
     }
 
     fn is_in_cycle(&self, id: TransactionId) -> bool {

@@ -9,4 +9,5 @@ mod driver;
 mod locks;
 mod scenarios;
 mod steps;
+mod turns;
 mod world;

@@ -23,7 +23,7 @@ pub(super) fn in_both_modes(scenario: impl AsyncFn(u64, bool)) {
     }
 }
 
-fn simulate(scenario: impl AsyncFn(u64)) {
+pub(super) fn simulate(scenario: impl AsyncFn(u64)) {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let is_full = std::env::var("TENURE_TEST_TIER").is_ok_and(|tier| tier == "full");
     let first = number("TENURE_SEED").unwrap_or_default();
@@ -43,7 +43,12 @@ pub(super) fn draw(input: impl Hash, limit: u32) -> u32 {
 }
 
 /// Each partition receives a record every `interval_ms`, for `seconds`.
-fn stream(name: &'static str, partition_count: u32, interval_ms: u64, seconds: u64) -> Topic {
+pub(super) fn stream(
+    name: &'static str,
+    partition_count: u32,
+    interval_ms: u64,
+    seconds: u64,
+) -> Topic {
     let interval = Duration::from_millis(interval_ms);
     Topic { interval, ..backlog(name, partition_count, seconds * 1000 / interval_ms) }
 }
@@ -60,6 +65,7 @@ pub(super) fn backlog(name: &'static str, partition_count: u32, record_count: u6
         key_count: 0,
         shares: true,
         takes_batches: false,
+        is_parallel: true,
     }
 }
 
@@ -123,7 +129,7 @@ pub(super) fn assert_occurred(fault: &str, count: usize) {
     assert!(count > 0 || Protection::is_any_removed(), "no {fault}");
 }
 
-async fn run_all_faults(seed: u64, shares: bool) -> Arc<World> {
+pub(super) async fn run_all_faults(seed: u64, shares: bool, is_parallel: bool) -> Arc<World> {
     let kinds = move |index, offset| match draw((seed, index, offset), 200) {
         0 => Kind::Undecodable,
         1 | 2 => Kind::RejectedByHandler,
@@ -136,9 +142,10 @@ async fn run_all_faults(seed: u64, shares: bool) -> Arc<World> {
         if kind == Kind::Undecodable { Kind::RejectedBefore } else { kind }
     });
     let topics =
-        vec![with(stream("a", 12, 100, 20), kinds), Topic { concurrency: Some(4), ..with_step }];
+        [with(stream("a", 12, 100, 20), kinds), Topic { concurrency: Some(4), ..with_step }];
 
-    let world = start(seed, shares, 3, 0.02, topics);
+    let topics = topics.map(|topic| Topic { is_parallel, ..topic });
+    let world = start(seed, shares, 3, 0.02, topics.into());
     for round in 0..40 {
         sleep(Duration::from_millis(500)).await;
         world.grant("a", draw((seed, round), 12), draw((round, seed), 3) as usize);
@@ -151,7 +158,7 @@ async fn run_all_faults(seed: u64, shares: bool) -> Arc<World> {
 pub(super) fn each_record_has_one_effect_in_order_under_all_faults() {
     let counts = RefCell::new(["lost request", "lost response", "TN002", "40P01"].map(|f| (f, 0)));
     in_both_modes(async |seed, shares| {
-        let world = run_all_faults(seed, shares).await;
+        let world = run_all_faults(seed, shares, true).await;
         for topic in ["a", "b"] {
             assert_committed(&world.audit(topic), 200);
         }
@@ -225,7 +232,8 @@ pub(super) fn same_seed_gives_the_same_run() {
     let run = |shares| {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
-        runtime.block_on(async { format!("{:?}", run_all_faults(7, shares).await.audit("a")) })
+        runtime
+            .block_on(async { format!("{:?}", run_all_faults(7, shares, true).await.audit("a")) })
     };
     assert_eq!([false, true].map(run), [false, true].map(run));
 }
@@ -347,7 +355,8 @@ pub(super) fn three_processes_keep_up_on_shared_rows() {
         hold(&world, "table a", 1).await;
         pass(45).await;
 
-        assert_within(&world.audit("a"), DELAY_MAX);
+        // The table takes one second, and a deadlock for each process but the last takes another.
+        assert_within(&world.audit("a"), Duration::from_secs(1) + DELAY_MAX);
         assert_occurred("40P01", world.count("40P01"));
     });
 }
@@ -372,8 +381,8 @@ pub(super) fn suspended_holder_of_the_serial_lock_delays_its_topic_briefly_and_n
         let world = World::start(seed, 2, 0.0, topics);
         pass(2).await;
         tokio::join!(
-            hold(&world, "tenure_serial/external/", 20),
-            hold(&world, "tenure_serial/external/a", 20)
+            hold(&world, "tenure_shared/external/", 20),
+            hold(&world, "tenure_shared/external/a", 20)
         );
         pass(5).await;
 
@@ -422,7 +431,8 @@ pub(super) fn record_that_keeps_failing_is_named_and_never_skipped() {
 #[test]
 pub(super) fn quiet_partitions_share_transactions() {
     simulate(async |seed| {
-        let world = World::start(seed, 1, 0.0, vec![stream("a", 200, 500, 3)]);
+        let topic = Topic { takes_batches: true, ..stream("a", 200, 500, 3) };
+        let world = World::start(seed, 1, 0.0, vec![topic]);
         pass(4).await;
 
         assert_within(&world.audit("a"), Duration::from_millis(200));

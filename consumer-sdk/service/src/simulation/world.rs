@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, Shared};
+use futures::stream;
 use parking_lot::Mutex;
+use tenure_sdk::Limits;
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::lease::{Lease, LeaseCheck};
 use tenure_sdk::model::{Clock, Epoch, NextOffset, Partition, PartitionIndex, Tick, TopicId};
@@ -25,6 +27,8 @@ use crate::route::Route;
 use crate::route::sharing::Sharing;
 use crate::route::table::Routes;
 use crate::settings::Settings;
+use crate::turns::Turn;
+use crate::worker::fetch::offer;
 use crate::worker::{Owner, Worker};
 
 const RESTART_PAUSE: Duration = Duration::from_millis(200);
@@ -43,6 +47,8 @@ pub(super) struct Topic {
     pub(super) key_count: u64,
     pub(super) shares: bool,
     pub(super) takes_batches: bool,
+    /// If this is false for all topics, each process runs one call at a time.
+    pub(super) is_parallel: bool,
 }
 
 pub(super) struct World {
@@ -83,12 +89,15 @@ impl World {
     ) -> Arc<Self> {
         let (database, mut settings) = (Database::new(seed), Settings::new("simulated").unwrap());
         settings.shared_transactions = !Protection::Grouping.is_removed();
+        settings.parallel_partitions =
+            topics.iter().any(|topic| topic.is_parallel) || Protection::Turn.is_removed();
         if Protection::Streak.is_removed() {
             settings.dead_letters_in_a_row = u32::MAX;
         }
 
         let steps = Arc::default();
         let workers = (0..process_count).map(|_| {
+            let running = Arc::default();
             let routes = topics.iter().cloned().map(
                 |Topic { name, kinds, concurrency, shares, takes_batches, .. }| {
                     let shares = shares || Protection::OwnTransaction.is_removed();
@@ -97,6 +106,7 @@ impl World {
                         name.to_owned(),
                         Arc::new(Application {
                             steps: Arc::clone(&steps),
+                            running: Arc::clone(&running),
                             kinds,
                             concurrency,
                             sharing,
@@ -204,42 +214,59 @@ impl World {
             Some(committed) => committed,
             None => writer.initialise(NextOffset::ZERO).await?,
         };
-        let subscription = worker.topic(&grant.topic)?;
-        let mut owner = Owner {
-            loans: Default::default(),
-            new_types: Default::default(),
-            is_only_partition: topic.partition_count == 1 || Protection::PermitShare.is_removed(),
-            worker,
-            topic: Arc::clone(&subscription),
-            grant,
-            writer: &mut writer,
-            committed,
-            last_letter: None,
-            is_urgent: true,
-        };
+        let mut owner = Owner::new(worker, grant, &mut writer, committed)?;
+        owner.is_only_partition =
+            topic.partition_count == 1 || Protection::PermitShare.is_removed();
+        let subscription = Arc::clone(&owner.topic);
+        let _counted = subscription.count_partition();
 
-        let is_counted = !Protection::Batching.is_removed();
-        let _counted = is_counted.then(|| worker.count_partition(&subscription));
         let index = grant.partition.index.get();
-        while owner.committed.get() < topic.record_count && ending.peek().is_none() {
-            let first = owner.committed.get();
-            sleep_until(self.arrival(topic, index, first)).await;
-
-            let has_arrived = |offset: &u64| self.arrival(topic, index, *offset) <= Instant::now();
-            let mut offsets = (first..topic.record_count).take_while(has_arrived);
-            let batch = offsets.by_ref().take(worker.limits(false).records);
-            let key = |offset: u64| {
-                Some(offset.checked_rem(topic.key_count)?.to_string().into_bytes().into())
+        let mut has_suspects = self.errors.lock().contains_key(&(topic.name, index));
+        while owner.committed.get() < topic.record_count {
+            owner.decide_isolation(std::mem::take(&mut has_suspects));
+            let (records, turn) = tokio::select! {
+                biased;
+                () = ending.clone() => break,
+                fetched = self.fetch(topic, &mut owner) => fetched,
             };
-            let records: Vec<_> = batch
-                .map(|offset| Record { key: key(offset), ..record(topic.name, index, offset) })
-                .collect();
-            owner.is_urgent = offsets.next().is_some();
 
+            let _busy = worker.busy.enter();
             let next = records.last().unwrap().next();
-            owner.process(records, next, ending).await?;
+            owner.process(records, next, Some(turn), ending).await?;
         }
         Ok(())
+    }
+
+    /// Waits for records, and then for the partition's turn.
+    async fn fetch(&self, topic: &Topic, owner: &mut Owner<'_, Tx>) -> (Vec<Record>, Turn) {
+        let index = owner.grant.partition.index.get();
+        let first = owner.committed.get();
+        let limits = limits_of(owner);
+        let arrived = move || {
+            let has_arrived =
+                move |offset: &u64| self.arrival(topic, index, *offset) <= Instant::now();
+            (first..topic.record_count).take_while(has_arrived).take(limits.records)
+        };
+        let next_offer = |known: usize| async move {
+            let offset = first + known as u64;
+            if offset == topic.record_count || known >= limits.records {
+                return None;
+            }
+
+            sleep_until(self.arrival(topic, index, offset)).await;
+            let count = arrived().count();
+            Some((offer((count, 0), limits), count))
+        };
+
+        let (ready, count) = next_offer(0).await.unwrap();
+        let turn = owner.first_turn(ready, stream::unfold(count, next_offer)).await;
+
+        let count_max = turn.record_count_max().min(limits_of(owner).records);
+        let key = |offset: u64| {
+            Some(offset.checked_rem(topic.key_count)?.to_string().into_bytes().into())
+        };
+        let keyed = |offset| Record { key: key(offset), ..record(topic.name, index, offset) };
+        (arrived().take(count_max).map(keyed).collect(), turn)
     }
 
     /// Checks that each record before a partition's offset has exactly its effect, in order, and that no other has one.
@@ -306,6 +333,10 @@ impl World {
         let phase = topic.interval * index / topic.partition_count;
         self.started + phase + topic.interval * u32::try_from(offset).unwrap()
     }
+}
+
+fn limits_of(owner: &Owner<'_, Tx>) -> Limits {
+    if Protection::Batching.is_removed() { Limits::DEFAULT } else { owner.limits() }
 }
 
 fn partition(topic: &str, index: u32) -> Partition {

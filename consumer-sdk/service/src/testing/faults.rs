@@ -88,6 +88,10 @@ impl<X: Transaction> Route<X> for Observed<X> {
         self.route.sharing(entry)
     }
 
+    fn shares(&self) -> bool {
+        self.route.shares()
+    }
+
     fn deadline(&self, entry: &Entry) -> Option<Duration> {
         self.route.deadline(entry)
     }
@@ -336,24 +340,14 @@ where
         ending: BoxFuture<'_, ()>,
     ) -> Result<(), BoxError> {
         self.owner(claim, record)?
-            .process(vec![record.clone()], record.next(), &ending.shared())
+            .process(vec![record.clone()], record.next(), None, &ending.shared())
             .await
     }
 
     fn owner<'c>(&'c self, claim: &'c mut Claim<H>, record: &Record) -> Result<Owner<'c, X>> {
         // The log names the grant's topic.
         claim.grant.topic = record.topic.clone();
-        Ok(Owner {
-            is_only_partition: true,
-            loans: Default::default(),
-            new_types: Default::default(),
-            worker: self.worker,
-            topic: self.worker.topic(&record.topic)?,
-            grant: &claim.grant,
-            writer: &mut claim.writer,
-            committed: claim.resume,
-            last_letter: None,
-            is_urgent: true,
-        })
+        let Claim { grant, writer, resume } = claim;
+        Owner::new(self.worker, grant, writer, *resume)
     }
 }

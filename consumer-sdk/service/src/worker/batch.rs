@@ -5,20 +5,33 @@ use std::time::Duration;
 use tenure_sdk::Limits;
 use tenure_sdk::model::NextOffset;
 
-/// With shared transactions, all partitions together hold about this many full batches. That bounds memory, and the time
-/// until each partition's turn.
+/// All partitions together hold about this many full batches of decoded records, which bounds their memory.
 const BATCHES_IN_FLIGHT: usize = 16;
 
 /// During a retest, this many rejections count as failures. Their retries take about a minute, which allows for a trial.
 const RETEST_DOUBTS: u8 = 14;
 
-/// The limits of a batch that shares transactions with those of `competitor_count` partitions, its own included.
-pub(crate) fn shared_limits(limits: Limits, competitor_count: usize) -> Limits {
+/// A transaction that single messages share aims at this duration, because it keeps the turn and has one deadline.
+const SHARED_TIME: Duration = Duration::from_millis(500);
+
+/// The size of such a transaction before the handler's speed is known.
+pub(crate) const FIRST_SHARED_RECORDS: usize = 16;
+
+/// Returns that size after `record_count` messages took `elapsed`. It grows only as far as transactions use it.
+pub(crate) fn next_shared_records(limit: usize, record_count: usize, elapsed: Duration) -> usize {
+    let fitting = record_count as u128 * SHARED_TIME.as_micros() / elapsed.as_micros().max(1);
+    let fitting = usize::try_from(fitting).unwrap_or(usize::MAX);
+    fitting.clamp(1, limit.max(record_count.saturating_mul(4)))
+}
+
+/// The limits of a batch while `competitor_count` other partitions hold one, or wait for one.
+pub(crate) fn divided_limits(limits: Limits, competitor_count: usize) -> Limits {
     let divisor = competitor_count.div_ceil(BATCHES_IN_FLIGHT).clamp(1, BATCHES_IN_FLIGHT);
-    let records = limits.records / divisor;
-    let bytes = limits.bytes.div_ceil(divisor);
-    // The combiner does the waiting.
-    Limits { records, bytes, wait: Duration::ZERO }
+    Limits {
+        records: limits.records.div_ceil(divisor),
+        bytes: limits.bytes.div_ceil(divisor),
+        ..limits
+    }
 }
 
 /// What a record needs from a transaction.
@@ -26,7 +39,9 @@ pub(crate) fn shared_limits(limits: Limits, competitor_count: usize) -> Limits {
 pub(crate) enum Need {
     /// A call of a handler that does not share transactions.
     Own,
-    /// A call of a handler that does, or a change to the stored records.
+    /// The same without a database, where one write makes the calls of many records.
+    Run,
+    /// A call of a handler that shares, or a change to the stored records.
     Shared,
     /// Only that the offset passes it.
     Offset,
@@ -37,8 +52,11 @@ pub(crate) fn joinable(mut needs: impl Iterator<Item = Need>) -> usize {
     match needs.next() {
         None => 0,
         Some(Need::Own) => 1 + needs.take_while(|need| *need == Need::Offset).count(),
+        Some(Need::Run) => {
+            1 + needs.take_while(|need| matches!(need, Need::Run | Need::Offset)).count()
+        }
         Some(Need::Shared | Need::Offset) => {
-            1 + needs.take_while(|need| *need != Need::Own).count()
+            1 + needs.take_while(|need| matches!(need, Need::Shared | Need::Offset)).count()
         }
     }
 }
@@ -59,6 +77,7 @@ pub(crate) enum Cut {
 /// | Result of a transaction | Next transaction |
 /// |---|---|
 /// | Committed | The following records, as many as before |
+/// | It had other partitions, and failed | The same records alone |
 /// | Several records rejected | The first half |
 /// | One record rejected | Its dead letter and all following records |
 /// | The handler met an outage | One record at a time, until those records are committed |
@@ -138,6 +157,11 @@ impl Cutter {
         self.committed = next;
     }
 
+    /// A call with `count` of these records and those of other partitions has failed.
+    pub(crate) const fn failed_together(&mut self, count: usize) {
+        self.count_max = Some(count);
+    }
+
     /// The handler rejected one of `count` records. Returns whether that is known to be the first.
     pub(crate) fn rejected(&mut self, count: usize) -> bool {
         self.count_max = (count > 1).then_some(count / 2);
@@ -176,8 +200,18 @@ mod tests {
 
     #[test]
     fn batches_shrink_with_the_number_of_competitors_down_to_a_sixteenth() {
-        let records = |count| shared_limits(Limits::DEFAULT, count).records;
-        assert_eq!([0, 16, 17, 256, 5000].map(records), [500, 500, 250, 31, 31]);
+        let records = |count| divided_limits(Limits::DEFAULT, count).records;
+        assert_eq!([0, 16, 17, 256, 5000].map(records), [500, 500, 250, 32, 32]);
+    }
+
+    #[test]
+    fn shared_transaction_follows_the_speed_of_its_handler() {
+        let next = |limit, count, ms| next_shared_records(limit, count, Duration::from_millis(ms));
+
+        assert_eq!(next(16, 1, 80), 6);
+        assert_eq!(next(500, 1, 9000), 1);
+        assert_eq!(next(16, 16, 2), 64);
+        assert_eq!(next(500, 2, 1), 500);
     }
 
     #[test]
@@ -185,9 +219,12 @@ mod tests {
         let need = |record| match record {
             'o' => Need::Own,
             's' => Need::Shared,
+            'r' => Need::Run,
             _ => Need::Offset,
         };
-        for (records, count) in [("oo", 1), ("os", 1), ("o--s-", 3), ("--o", 2), ("s-s-o-", 4)] {
+        for (records, count) in
+            [("oo", 1), ("os", 1), ("o--s-", 3), ("--o", 2), ("s-s-o-", 4), ("r-rs", 3), ("-r", 1)]
+        {
             assert_eq!(joinable(records.chars().map(need)), count, "{records}");
         }
     }

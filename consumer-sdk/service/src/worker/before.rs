@@ -100,7 +100,7 @@ impl<X: Transaction> Owner<'_, X> {
 
             let is_last = end == items.len();
             let batch_end = batch_end.filter(|_| is_last);
-            if self.commit(&mut items[first..end], batch_end, ending).await?.is_break() {
+            if self.commit(&mut items[first..end], batch_end, None, ending).await?.is_break() {
                 break;
             }
             window.send_modify(|window| window.committed(end));

@@ -1,23 +1,33 @@
 //! Commits a batch with its dead letters and deferred records.
 
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::future::pending;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::{FutureExt, stream};
 use tenure_sdk::HandlerError;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::repeats;
+use tenure_sdk::sink::poll::{Offer, SharedFailure};
 use tenure_sdk::sink::{BoxError, ErrorClass, Recorder, Role, SinkError};
+use tokio::time::sleep;
 
 use super::blame::{Blame, Facts, Progress, blame};
-use super::{Owner, Series, Worker, watchdog};
+use super::{Owner, Worker, letters, watchdog};
+use crate::calls::Calls;
 use crate::home::{Home, Transaction, Work};
 use crate::route::Item;
 use crate::route::rejection::{Fate, Verdict, describe};
+use crate::turns::{Turn, TurnKind};
 use crate::unfenced::{self, Consequence, consequence};
 use crate::worker::batch::{Cut, Cutter, Need, joinable};
 use crate::worker::before::Ending;
+
+/// How long the finished `before` steps of an ending partition wait for a turn.
+const ENDING_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Why a transaction did not commit.
 enum Failure {
@@ -27,10 +37,8 @@ enum Failure {
     Gone,
     /// An outage after the fence was locked, which one of the records may have caused.
     InHandler(BoxError),
-    /// A handler needs a transaction for each message, and gets one from now on.
+    /// It was shared with other partitions, or with other messages of a handler that gets its own from now on.
     Shared,
-    /// The partition ended before the transaction got its turn.
-    Ended,
     Other(BoxError),
 }
 
@@ -42,6 +50,7 @@ impl<X: Transaction> Owner<'_, X> {
         &mut self,
         items: &mut [Item],
         batch_end: Option<NextOffset>,
+        turn: Option<Turn>,
         ending: &Ending<'_>,
     ) -> Result<ControlFlow<()>, BoxError> {
         // The `before` step of a handler without conditions may have skipped a new type.
@@ -52,7 +61,7 @@ impl<X: Transaction> Owner<'_, X> {
 
         let end = awaited.as_ref().map_or(items.len(), |(at, _)| *at);
         let batch_end = batch_end.filter(|_| awaited.is_none());
-        let flow = self.commit_all(&mut items[..end], batch_end, ending).await?;
+        let flow = self.commit_all(&mut items[..end], batch_end, turn, ending).await?;
         awaited.map_or(Ok(flow), |(_, awaited)| Err(awaited.into()))
     }
 
@@ -60,17 +69,24 @@ impl<X: Transaction> Owner<'_, X> {
         &mut self,
         mut items: &mut [Item],
         batch_end: Option<NextOffset>,
+        mut held: Option<Turn>,
         ending: &Ending<'_>,
     ) -> Result<ControlFlow<()>, BoxError> {
         let mut cutter = self.cutter();
-        let mut series = Series::default();
+        let mut sent_letters = BTreeSet::new();
 
         while let Some(first) = items.first() {
             if let Some(fate) = first.fate().filter(|_| first.record().is_trial()) {
                 self.loans.permit(first.record(), fate)?;
             }
 
-            let candidates = &items[..joinable(items.iter().map(|item| self.need(item)))];
+            let count_max = match self.need(first) {
+                Need::Run => self.run_max,
+                _ if self.topic.shares() => self.topic.shared_records_max(),
+                Need::Own | Need::Shared | Need::Offset => usize::MAX,
+            };
+            let needs = items.iter().take(count_max).map(|item| self.need(item));
+            let candidates = &items[..joinable(needs)];
             let streak_max = self.worker.dead_letters_in_a_row;
             let (count, streak) = match cutter.cut(candidates.iter().map(is_rejected), streak_max) {
                 Cut::Write { count, streak } => (count, streak),
@@ -86,21 +102,45 @@ impl<X: Transaction> Owner<'_, X> {
             let count = self.prepare_deferrals(&items[..count]).await?;
             let next = self.offset_after(items, count, batch_end);
 
-            let mut work = self.work(&items[..count], self.is_urgent || count < items.len());
+            let turn = self.turn_for(&items[..count], held.take(), &cutter, ending).await;
+            let Some(mut turn) = turn else { return Ok(ControlFlow::Break(())) };
+            let mut work = self.work(&items[..count], &mut turn);
             if cutter.is_unrestricted() {
                 work.following = self.following(first, &items[count..], batch_end);
             }
 
-            match self.write(&items[..count], work, next, &mut series, ending).await {
-                Ok(()) => {
-                    cutter.committed(next, streak);
-                    if items[..count].iter().any(|item| item.fate().is_none()) {
-                        cutter.trust();
-                    }
-                    self.keep(cutter);
-                    self.after_commit(&items[..count]).await;
-                    items = &mut items[count..];
+            let run = Arc::clone(&work.run);
+            let calls = Arc::clone(&work.calls);
+            let written = self.write(&items[..count], work, next, &mut sent_letters, ending).await;
+
+            self.topic.note_speed(&calls);
+
+            // A run may end at any record, and those before that one are done.
+            let unfinished = if written.is_ok() { run.first_uncalled() } else { run.current() };
+            let is_done =
+                |item: &Item| unfinished.map_or(written.is_ok(), |at| item.record().offset < at);
+            let (done, rest) = items.split_at_mut(items[..count].partition_point(is_done));
+            items = rest;
+            if !done.is_empty() {
+                self.committed = unfinished.unwrap_or(next);
+                cutter.committed(self.committed, streak);
+                if done.iter().any(|item| item.fate().is_none()) {
+                    cutter.trust();
                 }
+                self.keep(cutter);
+                self.after_commit(done, &turn).await;
+            }
+
+            // Each run passes its records to the handler's thread again, so it takes few more than the last one has handled.
+            if run.has_several_calls() {
+                let longer = done.len().saturating_mul(2).max(1);
+                self.run_max = if unfinished.is_some() { longer } else { longer.max(self.run_max) };
+            }
+            held = Some(turn).filter(Turn::continues);
+
+            let count = if run.has_several_calls() { 1 } else { count };
+            match written.map_err(|error| self.failure_of(error, &items[..count], &calls)) {
+                Ok(()) => {}
                 Err(Failure::Settled(fate)) => {
                     let is_alone =
                         items[1..count].iter().all(|item| self.need(item) == Need::Offset);
@@ -111,6 +151,8 @@ impl<X: Transaction> Owner<'_, X> {
                 }
                 Err(Failure::InHandler(error)) => {
                     // A call for each record would flood a store that has just failed. The consumer's ramp finds a bad one.
+                    let first = &items[0];
+                    let next = if run.has_several_calls() { first.record().next() } else { next };
                     let takes_batches = self.topic.route.takes_batches();
                     let end = if takes_batches { first.record().next() } else { next };
                     let is_named = cutter.met_outage(count, end) || first.record().is_trial();
@@ -118,8 +160,7 @@ impl<X: Transaction> Owner<'_, X> {
                     let named = |error| HandlerError::failed_at(first.record(), error).into();
                     return Err(if is_named { named(error) } else { error });
                 }
-                Err(Failure::Shared) => {}
-                Err(Failure::Ended) => return Ok(ControlFlow::Break(())),
+                Err(Failure::Shared) => cutter.failed_together(count),
                 Err(Failure::Gone) => break,
                 Err(Failure::Other(error)) => return Err(error),
             }
@@ -132,6 +173,56 @@ impl<X: Transaction> Owner<'_, X> {
             self.grant.lease.check().map_err(SinkError::from)?;
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    /// Returns a turn in which `items` may be written, which is `held` if that fits. `None` if the partition ends first.
+    async fn turn_for(
+        &mut self,
+        items: &[Item],
+        held: Option<Turn>,
+        cutter: &Cutter,
+        ending: &Ending<'_>,
+    ) -> Option<Turn> {
+        let kind = match items.iter().find(|item| item.fate().is_none()).map(|item| self.need(item))
+        {
+            None => TurnKind::NoCall,
+            Some(Need::Own | Need::Run) => TurnKind::Own,
+            Some(Need::Shared | Need::Offset) => TurnKind::Shared,
+        };
+
+        // The other partitions must not wait while Kafka refuses a letter.
+        let sends_letters = self.worker.letter_topic.is_some()
+            && items.iter().any(|item| self.need(item) == Need::Shared);
+        let fits = |turn: &Turn| turn.kind == kind || (kind == TurnKind::NoCall && !sends_letters);
+        if let Some(turn) = held.filter(fits) {
+            return Some(turn);
+        }
+
+        let has_steps = self.topic.permits.is_some();
+        let joins =
+            has_steps && kind == TurnKind::Shared && !self.is_alone && cutter.is_unrestricted();
+        let turn = async {
+            if !joins {
+                return self.wait_for_turn(kind).await;
+            }
+
+            let size_bytes = items.iter().map(|item| item.record().size_bytes()).sum();
+            let offer = Offer { record_count: items.len(), size_bytes, ..Offer::default() };
+            self.gather(true, offer, stream::empty()).await
+        };
+        let ended = async {
+            ending.clone().await;
+            // The next owner would repeat a `before` step that has finished.
+            if has_steps {
+                sleep(ENDING_WAIT_MAX).await;
+            }
+        };
+
+        tokio::select! {
+            biased;
+            turn = turn.boxed() => Some(turn),
+            () = ended => None,
+        }
     }
 
     /// The offset after the first transaction of `rest`, if that can be in one run with the transaction of `first`.
@@ -169,13 +260,13 @@ impl<X: Transaction> Owner<'_, X> {
 
     fn need(&self, item: &Item) -> Need {
         match item {
-            Item::Accepted(entry) if self.worker.needs_own(&*self.topic.route, entry) => Need::Own,
+            Item::Accepted(entry) => self.worker.need(&*self.topic.route, entry),
             Item::Settled { fate: Fate::Skipped | Fate::Unselected(_), .. }
                 if !item.is_stored() =>
             {
                 Need::Offset
             }
-            Item::Accepted(_) | Item::Settled { .. } => Need::Shared,
+            Item::Settled { .. } => Need::Shared,
         }
     }
 
@@ -206,8 +297,7 @@ impl<X: Transaction> Owner<'_, X> {
     /// Moves the offset over transaction markers and aborted records, which retention would otherwise overtake.
     pub(super) async fn commit_gap(&mut self, next: NextOffset) -> Result<(), BoxError> {
         let mut cutter = self.cutter();
-        let work = self.work(&[], self.is_urgent);
-        self.worker.write(self.grant, self.writer, work, next, &mut Series::default()).await?;
+        self.worker.write_stored(self.grant, self.writer, Vec::new(), next).await?;
 
         self.committed = next;
         cutter.passed(next);
@@ -215,49 +305,69 @@ impl<X: Transaction> Owner<'_, X> {
         Ok(())
     }
 
+    /// Applies `work`, which has `items`, and moves the offset.
     async fn write(
         &mut self,
         items: &[Item],
         work: Work<X>,
         next: NextOffset,
-        series: &mut Series,
+        sent_letters: &mut BTreeSet<NextOffset>,
         ending: &Ending<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), SinkError> {
+        let Self { worker, grant, .. } = *self;
         let calls = Arc::clone(&work.calls);
+        let run = Arc::clone(&work.run);
         let could_share =
             work.entries.first().is_some_and(|entry| work.route.sharing(entry).is_undecided());
 
-        let runs = Arc::clone(&series.runs);
-        let left_waiting = async {
+        let stops_at_ending = self.topic.permits.is_none();
+        let stop_at_ending = async {
             ending.clone().await;
-            runs.close();
-            watchdog::left_waiting(&calls).await;
+            if stops_at_ending {
+                run.stop();
+            }
+            pending::<Infallible>().await
         };
 
-        let _step = self.worker.monitor.write(self.grant, items, &calls);
+        let _step = worker.monitor.write(grant, items, &work);
+        let write = async {
+            // The letters precede the handler, so that a failed send repeats no effect.
+            if let Some(topic) = &worker.letter_topic {
+                letters::send(topic, &work.changes, sent_letters).await?;
+            }
+            watchdog::write(&worker.home, grant, self.writer, work, next).await
+        };
         let written = tokio::select! {
             biased;
-            written = self.worker.write(self.grant, self.writer, work, next, series).boxed() => written,
-            () = left_waiting => return Err(Failure::Ended),
+            written = write.boxed() => written,
+            never = stop_at_ending => match never {},
         };
 
-        self.worker.monitor.note_absorbed(items, written.is_ok());
+        let recorder = Recorder::new(grant, Role::Also);
+        recorder.record(written)?;
+
+        // An error that a handler has caught must not count against a later record.
+        recorder.forget_failures();
+        if let Some(handled) =
+            calls.succeeded().filter(|_| could_share && X::Home::ABILITIES.rolls_back)
+        {
+            worker.monitor.note_own_commit(&handled);
+        }
+        Ok(())
+    }
+
+    /// Decides what the `error` of a write means for its `items`.
+    fn failure_of(&self, mut error: SinkError, items: &[Item], calls: &Calls) -> Failure {
         let recorder = Recorder::new(self.grant, Role::Also);
-        let Err(error) = recorder.record(written) else {
-            // An error that a handler has caught must not count against a later record.
-            recorder.forget_failures();
-            if let Some(handled) =
-                calls.succeeded().filter(|_| could_share && X::Home::ABILITIES.rolls_back)
-            {
-                self.worker.monitor.note_own_commit(&handled);
-            }
-            self.committed = next;
-            return Ok(());
-        };
+        self.worker.monitor.note_absorbed(items, false);
 
-        if calls.has_ended_sharing() && !calls.is_unfenced() {
+        let was_shared = SharedFailure::is_cause_of(&error) || calls.has_ended_sharing();
+        if was_shared {
             recorder.forget_failures();
-            return Err(Failure::Shared);
+            if !calls.is_unfenced() {
+                return Failure::Shared;
+            }
+            error = SinkError::Rejected(unfenced::PROBLEM.into());
         }
 
         if calls.succeeded().is_some() && may_have_committed(&error) {
@@ -267,7 +377,7 @@ impl<X: Transaction> Owner<'_, X> {
         }
 
         let failure = self.failure(error, items, calls.count() > 0, &recorder);
-        Err(if calls.is_unfenced() { self.after_unfenced(&items[0], failure) } else { failure })
+        if calls.is_unfenced() { self.after_unfenced(&items[0], failure) } else { failure }
     }
 
     /// Keeps the rows of `item` from multiplying. From its second such attempt on, it is alone in its transaction.
@@ -348,7 +458,7 @@ impl<X: Transaction> Owner<'_, X> {
         }
     }
 
-    fn cutter(&self) -> Cutter {
+    pub(super) fn cutter(&self) -> Cutter {
         let earlier = self.worker.cutters.lock().get(&self.grant.partition).copied();
         Cutter::at(self.committed, earlier).retesting(self.loans.terms.is_retest)
     }

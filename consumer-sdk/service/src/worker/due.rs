@@ -31,7 +31,7 @@ impl<X: Transaction> Owner<'_, X> {
         let (worker, grant) = (self.worker, self.grant);
         let Some(deferred) = &worker.deferred else { return Ok(false) };
 
-        let mut limits = worker.limits(true);
+        let mut limits = super::batch::divided_limits(worker.limits, worker.busy.current());
         limits.records = limits.records.min(*turn_records);
         let query =
             deferred.table.select_due(&grant.topic, grant.partition, self.committed, &limits);
@@ -63,8 +63,8 @@ impl<X: Transaction> Owner<'_, X> {
             Delivery::new(stored.record, &grant, origin, attempts_max)
         };
 
-        self.is_urgent = true;
-        self.deliver(records.into_iter().map(deliver).collect(), self.committed, ending).await
+        self.is_alone = true;
+        self.deliver(records.into_iter().map(deliver).collect(), self.committed, None, ending).await
     }
 }
 

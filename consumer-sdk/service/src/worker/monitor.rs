@@ -17,8 +17,10 @@ use super::locks;
 use super::skips::Skips;
 use super::timing::Timing;
 use crate::calls::Calls;
-use crate::home::Home;
+use crate::home::{Home, Work};
 use crate::route::Item;
+use crate::run::Run;
+use crate::turns::Turns;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -47,8 +49,15 @@ pub(crate) struct Monitor {
 struct Batch {
     since: Instant,
     record_count: usize,
-    /// `None` before the write.
-    write: Option<Write>,
+    stage: Stage,
+}
+
+enum Stage {
+    /// For a turn, or for a connection.
+    Waiting(TopicName),
+    /// In a decoder or a `before` step.
+    Preparing,
+    Writing(Write),
 }
 
 struct Write {
@@ -56,6 +65,13 @@ struct Write {
     /// The first record that goes to the handler.
     offset: NextOffset,
     calls: Arc<Calls>,
+    run: Arc<Run>,
+}
+
+impl Batch {
+    const fn write(&self) -> Option<&Write> {
+        if let Stage::Writing(write) = &self.stage { Some(write) } else { None }
+    }
 }
 
 /// A step of a batch, until this is dropped.
@@ -80,20 +96,32 @@ impl Monitor {
         }
     }
 
+    /// Notes that a partition waits for its turn, after it has waited for more records for up to `delay`.
+    pub(super) fn wait(&self, grant: &Grant, delay: Duration) -> Step<'_> {
+        let stage = Stage::Waiting(grant.topic.clone());
+        self.enter(grant, Batch { since: Instant::now() + delay, record_count: 0, stage })
+    }
+
     /// Notes that a partition decodes records, or runs their `before` steps.
     pub(super) fn prepare(&self, grant: &Grant, record_count: usize) -> Step<'_> {
-        self.enter(grant, Batch { since: Instant::now(), record_count, write: None })
+        self.enter(grant, Batch { since: Instant::now(), record_count, stage: Stage::Preparing })
     }
 
     /// Notes that a partition writes `items`, of which there is at least one.
-    pub(super) fn write(&self, grant: &Grant, items: &[Item], calls: &Arc<Calls>) -> Step<'_> {
-        let mut handled = items.iter().filter(|item| item.fate().is_none());
-        let first = handled.next().unwrap_or(&items[0]).record();
-        let record_count = 1 + handled.count();
+    pub(super) fn write<X>(&self, grant: &Grant, items: &[Item], work: &Work<X>) -> Step<'_> {
+        let first = work.entries.first().map_or(items[0].record(), |entry| &entry.record);
+        let record_count = if work.is_own { 1 } else { work.entries.len().max(1) };
 
-        let write =
-            Write { topic: first.topic.clone(), offset: first.offset, calls: Arc::clone(calls) };
-        self.enter(grant, Batch { since: Instant::now(), record_count, write: Some(write) })
+        let write = Write {
+            topic: first.topic.clone(),
+            offset: first.offset,
+            calls: Arc::clone(&work.calls),
+            run: Arc::clone(&work.run),
+        };
+        self.enter(
+            grant,
+            Batch { since: Instant::now(), record_count, stage: Stage::Writing(write) },
+        )
     }
 
     fn enter(&self, grant: &Grant, batch: Batch) -> Step<'_> {
@@ -144,18 +172,19 @@ impl Monitor {
     }
 
     /// Never returns. A query that hangs does not hold up the other figures.
-    pub(crate) async fn run(&self, home: &impl Home, inspector: Inspector) {
+    pub(crate) async fn run(&self, home: &impl Home, turns: &Turns, inspector: Inspector) {
         tokio::join!(
-            self.report_batches(home),
+            self.report_batches(home, turns),
             self.report_locks(home, inspector),
             self.timing.report(&self.group, &self.reporter)
         );
     }
 
-    async fn report_batches(&self, home: &impl Home) {
+    async fn report_batches(&self, home: &impl Home, turns: &Turns) {
         loop {
             sleep(INTERVAL).await;
-            self.reporter.set_slow_batches(self.slow_batches());
+            self.report_turns(turns);
+            self.reporter.set_slow_batches(self.slow_batches(turns));
             self.reporter.set_slow_calls(&self.slow_calls());
             self.reporter.set_skipped(&self.skips.report());
 
@@ -171,25 +200,43 @@ impl Monitor {
         }
     }
 
+    fn report_turns(&self, turns: &Turns) {
+        let mut waiting = Vec::new();
+        let mut is_limiting = false;
+        for ((partition, _), batch) in self.batches.lock().iter() {
+            if matches!(&batch.stage, Stage::Waiting(topic) if turns.is_taken(topic)) {
+                is_limiting = true;
+                waiting.extend((batch.since.elapsed() >= SLOW).then_some(*partition));
+            }
+        }
+
+        self.reporter.set_waiting_for_turn(&waiting);
+        self.reporter.set_turn_limits_rate(turns.is_single().then_some(is_limiting));
+    }
+
     fn is_database_silent(&self) -> bool {
         let batches = self.batches.lock();
-        let mut writes = batches.values().filter_map(|batch| batch.write.as_ref());
+        let mut writes = batches.values().filter_map(|batch| batch.write());
         writes.any(|write| write.calls.is_database_silent())
     }
 
-    fn slow_batches(&self) -> Option<SlowBatches> {
-        let (mut all, mut is_slow) = (SlowBatches::default(), false);
-        for Batch { since, record_count, write } in self.batches.lock().values() {
+    fn slow_batches(&self, turns: &Turns) -> Option<SlowBatches> {
+        let mut all = SlowBatches::default();
+        let mut is_slow = false;
+        for Batch { since, record_count, stage } in self.batches.lock().values() {
             let age = since.elapsed();
-            is_slow |= age >= SLOW;
-            match write.as_ref().map(|write| write.calls.running_since()) {
-                None => all.preparing += 1,
-                Some(Some(_)) => all.handling += 1,
-                Some(None) => {
+            match stage {
+                Stage::Waiting(topic) if age.is_zero() || turns.is_taken(topic) => continue,
+                Stage::Preparing => all.preparing += 1,
+                Stage::Writing(write) if write.calls.running_since().is_some() => all.handling += 1,
+                Stage::Waiting(_) | Stage::Writing(_) => {
+                    is_slow |= age >= SLOW;
                     all.waiting += 1;
                     continue;
                 }
             }
+
+            is_slow |= age >= SLOW;
             if age > all.oldest {
                 (all.oldest, all.oldest_records) =
                     (age, u32::try_from(*record_count).unwrap_or(u32::MAX));
@@ -203,12 +250,12 @@ impl Monitor {
 
     fn slow_calls(&self) -> Vec<SlowCall> {
         let describe = |((partition, _), batch): (&(Partition, Epoch), &Batch)| {
-            let write = batch.write.as_ref()?;
+            let write = batch.write()?;
             let mut call = SlowCall::default();
             call.age = write.calls.running_since()?.elapsed();
             call.topic = write.topic.to_string();
             call.partition = partition.index.get();
-            call.offset = write.offset.get();
+            call.offset = write.run.current().unwrap_or(write.offset).get();
             call.record_count = u32::try_from(batch.record_count).unwrap_or(u32::MAX);
             (call.age >= SLOW).then_some(call)
         };

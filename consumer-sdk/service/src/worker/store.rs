@@ -9,9 +9,9 @@ use tenure_sink_postgres::sql::identifier;
 use tenure_stored::letter_table::LetterTable;
 use tenure_stored::{Change, Claim, Database, Disclosure, OperatorChange, Store, Tables};
 
-use super::{Series, Worker};
+use super::Worker;
 use crate::dialect::Dialect;
-use crate::home::{Home, Transaction, Work, Writer, take_over};
+use crate::home::{Home, Transaction, Writer, take_over};
 
 /// The resource of a group's letters, under an epoch that this process has registered.
 struct LetterClaim<'a, X: Transaction> {
@@ -48,8 +48,7 @@ impl<X: Transaction> Worker<X> {
     ) -> Result<(), SinkError> {
         // Without entries, no handler of the route is called.
         let route = self.routes.combine(&[0]);
-        let work = Work { is_own: true, ..self.work(&route, Vec::new(), changes, true) };
-        Box::pin(self.write(grant, writer, work, next, &mut Series::default())).await
+        Box::pin(self.write_alone(grant, writer, &route, Vec::new(), changes, next)).await
     }
 
     /// The next epoch of the resource that guards the group's letters.

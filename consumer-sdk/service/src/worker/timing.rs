@@ -14,10 +14,12 @@ use tenure_sdk::report::totals::Totals;
 use tenure_sdk::sink::BoxError;
 use tokio::time::{Instant, sleep};
 
+use crate::home::Transaction;
 use crate::route::delivery::Delivery;
 use crate::route::rejection::Fate;
 use crate::route::sharing::Sharing;
 use crate::route::{Entry, Item, Route, Value};
+use crate::run::Run;
 
 /// A record that keeps being postponed counts once in this time, so that one record's quick retries blame no release.
 const POSTPONED_INTERVAL: Duration = Duration::from_secs(8);
@@ -111,6 +113,17 @@ impl Timing {
         self.totals.lock().add_call(partition, spent);
     }
 
+    /// Counts the calls of a run, except for a last one that has failed.
+    fn note_run(&self, partition: Partition, run: &Run, started: Instant, has_succeeded: bool) {
+        let records = run.started_count().saturating_sub(usize::from(!has_succeeded)) as u64;
+        let ended =
+            if has_succeeded { Instant::now() } else { run.last_start().unwrap_or(started) };
+
+        let spent = Spent { records, handler: ended - started, ..Spent::default() };
+        self.times.lock().add(partition, spent);
+        self.totals.lock().add_calls(partition, records, spent);
+    }
+
     /// Divides the time of a call evenly among its records.
     fn note_call(&self, partitions: &[Partition], elapsed: Duration) {
         for run in partitions.chunk_by(PartialEq::eq) {
@@ -120,7 +133,7 @@ impl Timing {
     }
 }
 
-impl<X: Send + 'static> Route<X> for Timed<X> {
+impl<X: Transaction> Route<X> for Timed<X> {
     fn decode<'a>(
         &'a self,
         records: &'a [Arc<Delivery>],
@@ -164,12 +177,17 @@ impl<X: Send + 'static> Route<X> for Timed<X> {
     ) -> BoxFuture<'a, Result<(), BoxError>> {
         let partitions = Vec::from_iter(entries.iter().map(|entry| entry.record.partition));
         let started = Instant::now();
+        let run = transaction.run().cloned();
         let call = self.route.handle(transaction, entries);
 
         Box::pin(async move {
-            call.await?;
-            self.timing.note_call(&partitions, started.elapsed());
-            Ok(())
+            let handled = call.await;
+            match run {
+                Some(run) => self.timing.note_run(partitions[0], &run, started, handled.is_ok()),
+                None if handled.is_ok() => self.timing.note_call(&partitions, started.elapsed()),
+                None => {}
+            }
+            handled
         })
     }
 }

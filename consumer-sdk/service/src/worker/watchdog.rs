@@ -20,10 +20,22 @@ use crate::deadline::{Overdue, warn_of_hang};
 use crate::home::{Home, Work};
 use crate::route::delivery::{Delivery, Origin};
 use crate::route::rejection::root_cause;
+use crate::run::Run;
 use crate::settings::CALL_DEADLINE;
 
-/// How long a write may wait for a connection once its partition is ending.
-const WAIT_MAX: Duration = Duration::from_secs(3);
+/// The records of a write that has any.
+#[derive(Clone, Copy)]
+struct Called<'a> {
+    first: &'a Delivery,
+    run: &'a Run,
+}
+
+impl Called<'_> {
+    /// The first record of the running call.
+    fn offset(self) -> NextOffset {
+        self.run.current().unwrap_or(self.first.offset)
+    }
+}
 
 /// As [`Home::write`], but cancels a call at its deadline, or when its connection has gone silent.
 pub(super) async fn write<H: Home>(
@@ -36,39 +48,29 @@ pub(super) async fn write<H: Home>(
     let calls = Arc::clone(&work.calls);
     let deadline = work.deadline;
     let first = work.entries.first().map(|entry| Arc::clone(&entry.record));
-    let has_one_record = work.entries.len() == 1;
+    let run = Arc::clone(&work.run);
+    let called = first.as_deref().map(|first| Called { first, run: &run });
+    let has_one_record = work.is_own || work.entries.len() == 1;
 
-    let mut session = Session { home, grant, calls: &calls, first: first.clone() };
+    let mut session = Session { home, grant, calls: &calls, called };
     let error = tokio::select! {
         biased;
         written = home.write(writer, work, next) => {
-            session.first = None;
+            session.called = None;
             return written.map_err(|error| root_cause(error, calls.take_connection_loss(), home));
         }
         error = silence::cuts_off(home, grant, &calls).boxed() => error,
         never = cancel_abandoned(home, grant, &calls) => match never {},
-        deadline = overdue(&calls, deadline, first.as_deref()) => overdue_error(&calls, first.as_deref().filter(|_| has_one_record), deadline),
+        deadline = overdue(&calls, deadline, called) => overdue_error(&calls, called.filter(|_| has_one_record), deadline),
     };
 
-    session.first = None;
+    session.called = None;
     log_failure(home.end_session(grant).await);
     // The partition does not restart for a stored record, so its writer must be usable again.
-    if first.is_none_or(|first| first.origin != Origin::Topic) {
+    if first.as_ref().is_none_or(|first| first.origin != Origin::Topic) {
         writer.resolve().boxed().await?;
     }
     Err(error)
-}
-
-/// Completes if none of `calls` has run for a while, so that a queue for connections does not delay a handoff or a shutdown.
-pub(super) async fn left_waiting(calls: &Calls) {
-    loop {
-        let count = calls.count();
-        let has_transaction = calls.running_since().is_some() || calls.succeeded().is_some();
-        sleep(WAIT_MAX).await;
-        if !has_transaction && count == calls.count() {
-            return;
-        }
-    }
 }
 
 /// A handler's timeout drops a statement that waits for a lock. The server would continue it, and keep the connection.
@@ -86,7 +88,11 @@ async fn cancel_abandoned(home: &impl Home, grant: &Grant, calls: &Calls) -> Inf
 }
 
 /// Returns `deadline` when a call has run for that long. Without one, it only logs a call that seems to hang.
-async fn overdue(calls: &Calls, deadline: Option<Duration>, first: Option<&Delivery>) -> Duration {
+async fn overdue(
+    calls: &Calls,
+    deadline: Option<Duration>,
+    called: Option<Called<'_>>,
+) -> Duration {
     let limit = deadline.unwrap_or(CALL_DEADLINE);
     let mut left = limit;
     while !left.is_zero() {
@@ -96,21 +102,23 @@ async fn overdue(calls: &Calls, deadline: Option<Duration>, first: Option<&Deliv
     }
 
     let Some(deadline) = deadline else {
-        first.inspect(|record| warn_of_hang("handler", record));
+        called.inspect(|called| warn_of_hang("handler", called.first, called.offset()));
         return pending().await;
     };
     deadline
 }
 
 /// It counts as a failure of the handler if the database works.
-fn overdue_error(calls: &Calls, record: Option<&Delivery>, deadline: Duration) -> SinkError {
+fn overdue_error(calls: &Calls, called: Option<Called<'_>>, deadline: Duration) -> SinkError {
     if calls.is_database_silent() {
         return SinkError::transient("the database did not respond before the handler's deadline");
     }
 
     let cause = Overdue { code: "handler", deadline };
-    SinkError::Rejected(match record {
-        Some(record) => HandlerError::failed_at(record, cause).into(),
+    SinkError::Rejected(match called {
+        Some(called) => {
+            HandlerError::FailedAt { offset: called.offset(), source: cause.into() }.into()
+        }
         None => format!("{cause}; for smaller batches, lower TENURE_BATCH_RECORDS").into(),
     })
 }
@@ -121,16 +129,16 @@ struct Session<'a, H: Home> {
     home: &'a H,
     grant: &'a Grant,
     calls: &'a Calls,
-    /// The first record of the call, unless an error already names it.
-    first: Option<Arc<Delivery>>,
+    /// `None` if an error already names the record.
+    called: Option<Called<'a>>,
 }
 
 impl<H: Home> Drop for Session<'_, H> {
     fn drop(&mut self) {
         let is_cancelled = self.calls.is_unfinished() && !std::thread::panicking();
-        if let Some(record) = self.first.as_ref().filter(|_| is_cancelled) {
+        if let Some(called) = self.called.filter(|_| is_cancelled) {
             tracing::warn!(
-                topic = %record.topic, partition = %record.partition.index, offset = %record.offset,
+                topic = %called.first.topic, partition = %called.first.partition.index, offset = %called.offset(),
                 "a call of the handler was cancelled and will be repeated, because it has outlasted its grant, the \
                  drain deadline of a pause, a fence or a hanging member, or TENURE_SHUTDOWN_TIMEOUT"
             );

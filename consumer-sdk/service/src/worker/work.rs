@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::source::Record;
 use tenure_stored::Change;
@@ -13,12 +14,13 @@ use crate::route::Item;
 use crate::route::delivery::{Delivery, Origin};
 use crate::route::rejection::Fate;
 use crate::stored::deferred_table::Retry;
+use crate::turns::Turn;
 
 /// Pause before a stored record that met an error is retried.
 const FAILURE_DELAY: Duration = Duration::from_secs(10);
 
 impl<X: Transaction> Owner<'_, X> {
-    pub(super) fn work(&self, items: &[Item], is_urgent: bool) -> Work<X> {
+    pub(super) fn work(&self, items: &[Item], turn: &mut Turn) -> Work<X> {
         let mut entries = Vec::with_capacity(items.len());
         let mut changes = self.removals(items);
         for item in items {
@@ -29,7 +31,7 @@ impl<X: Transaction> Owner<'_, X> {
         }
 
         changes.extend(self.note_retried(items));
-        self.worker.work(&self.topic.route, entries, changes, is_urgent)
+        self.worker.work(self.grant, &self.topic.route, entries, changes, turn)
     }
 
     /// Notes the stored records that the user's code ends, unless they are of a previous topic ID, which no replay reads.
@@ -89,12 +91,16 @@ impl<X: Transaction> Owner<'_, X> {
     }
 
     /// Reports what a transaction has committed, and runs its callbacks.
-    pub(super) async fn after_commit(&mut self, items: &[Item]) {
+    pub(super) async fn after_commit(&mut self, items: &[Item], turn: &Turn) {
         self.worker.outbox.wake();
+        self.worker.monitor.note_absorbed(items, true);
         self.worker.monitor.skips.note(&self.grant.topic, items);
         self.worker.monitor.timing.note_committed(self.grant.partition, items);
         let handled = items.iter().filter(|item| matches!(item, Item::Accepted(_))).count();
         self.worker.monitor.reporter.handled(handled as u64);
+
+        let has_callbacks = items.iter().any(|item| item.record().has_callbacks());
+        let _alone = OptionFuture::from(has_callbacks.then(|| turn.lock_user_code())).await;
 
         let mut counts = [
             ("tenure_consumer_dead_letters_total", 0),

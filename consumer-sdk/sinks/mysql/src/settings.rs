@@ -92,11 +92,10 @@ impl MysqlSettings {
     /// Bounds of a transaction in which a service makes a `call`.
     pub(crate) fn bounds_of_call(&self, lease: &Lease, call: CallLimits) -> Bounds {
         let idle = call.pause_max(self.idle_in_transaction_timeout, IDLE_TIMEOUT).max(TIMEOUT_MIN);
-        match call.statement_max(self.statement_timeout, STATEMENT_TIMEOUT) {
-            Some(statement) => {
-                Bounds { statement: statement.max(TIMEOUT_MIN), idle, response: None }
-            }
-            None => Bounds { idle, response: call.response_max(), ..self.bounds(lease) },
+        if self.statement_timeout == STATEMENT_TIMEOUT {
+            Bounds { idle, response: Some(call.response_max()), ..self.bounds(lease) }
+        } else {
+            Bounds { statement: self.statement_timeout.max(TIMEOUT_MIN), idle, response: None }
         }
     }
 

@@ -1,16 +1,15 @@
 //! Combines the writes and registrations of many partitions into shared transactions.
 //!
-//! A shared transaction reports no error to anyone. If it fails, each partition submits its request again. Only the
-//! result of an attempt that it runs alone, in its own task, counts.
+//! A transaction of several partitions reports no error to anyone. If it fails, each partition repeats its write alone, and
+//! only that result counts.
 
 mod calls;
+mod contention;
 mod exposure;
 mod left_locks;
-mod queue;
-mod rivals;
 mod runner;
 mod runs;
-mod schedule;
+mod tickets;
 mod writes;
 
 use std::error::Error;
@@ -18,9 +17,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use tenure_model::NextOffset;
+use futures::future::{BoxFuture, FutureExt};
+use tenure_model::{NextOffset, TopicName};
 use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::poll::Place;
 use tenure_sdk::sink::{
     BoxError, CallLimits, ErrorClass, FenceRow, FenceStore, SinkError, StoredLeaderEpoch, Takeover,
     WriteAtOnce,
@@ -28,8 +28,8 @@ use tenure_sdk::sink::{
 use tokio::sync::Semaphore;
 
 use self::calls::Calls;
-pub use self::runs::Runs;
-use self::writes::Writes;
+pub use self::tickets::Ticket;
+use self::writes::{Write, Writes};
 use crate::driver::Driver;
 use crate::settings::TIMEOUT_MIN;
 use crate::statements::{Columns, Move, Statements, describe_protected_holder, fence_row};
@@ -46,11 +46,10 @@ pub struct CombinerSettings {
     pub partitions_max: usize,
     /// Maximum number of records in a shared transaction. Default 500.
     pub records_max: usize,
-    /// How long a write waits for those of other partitions. It restarts once if the preceding transaction ends
-    /// meanwhile. Default 10 ms.
+    /// How long a write waits for those of other partitions. Default 10 ms.
     pub wait: Duration,
-    /// Maximum number of transactions that run in parallel under a backlog. Those that take more than 2 s do not count,
-    /// and a topic can always run one. Default 8.
+    /// How many shared transactions of a topic run in parallel under a backlog. One that has waited for 2 s starts
+    /// regardless. Default 8.
     pub parallel_max: u16,
 }
 
@@ -75,9 +74,9 @@ pub struct Part<T> {
     call: Option<CallLimits>,
     has_callbacks: fn(&T) -> bool,
     on_unfenced: fn(&[&T]),
-    runs: Option<Arc<Runs>>,
-    /// The offset after the next write, if that can continue the run.
-    following: Option<NextOffset>,
+    following: fn(&T) -> Option<NextOffset>,
+    ticket: Option<Arc<Ticket>>,
+    place: Option<Place>,
 }
 
 impl<T> Part<T> {
@@ -91,8 +90,9 @@ impl<T> Part<T> {
             call: None,
             has_callbacks: |_| false,
             on_unfenced: |_| {},
-            runs: None,
-            following: None,
+            following: |_| None,
+            ticket: None,
+            place: None,
         }
     }
 
@@ -108,11 +108,11 @@ impl<T> Part<T> {
         Self { is_own, ..self }
     }
 
-    /// Sets the limits of a service's call. With a deadline, the combiner never cancels it for the sake of other writes.
+    /// Sets the limits of a service's call.
     #[doc(hidden)]
     #[must_use]
-    pub fn limited(self, call: CallLimits) -> Self {
-        Self { call: Some(call), ..self }
+    pub fn limited(self, call: Option<CallLimits>) -> Self {
+        Self { call, ..self }
     }
 
     /// Sets the check for whether the handler has left callbacks. They make the commit durable, and end a run.
@@ -129,20 +129,22 @@ impl<T> Part<T> {
         Self { on_unfenced, ..self }
     }
 
-    /// Lets an own write continue one of `runs`. With `following`, an own write up to that offset comes next, at once and
-    /// with the same limits.
+    /// Sets what returns, after the handler, the offset of an own write that follows at once with the same ticket and limits.
     #[doc(hidden)]
     #[must_use]
-    pub fn in_runs(self, runs: Option<Arc<Runs>>, following: Option<NextOffset>) -> Self {
-        Self { runs, following, ..self }
+    pub fn followed_by(self, following: fn(&T) -> Option<NextOffset>) -> Self {
+        Self { following, ..self }
+    }
+
+    /// Passes the ticket that a service has taken, and its place in a poll. The service repeats a shared write that fails.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn admitted(self, ticket: Option<Arc<Ticket>>, place: Option<Place>) -> Self {
+        Self { ticket, place, ..self }
     }
 
     fn has_callbacks(&self) -> bool {
         (self.has_callbacks)(&self.data)
-    }
-
-    fn deadline(&self) -> Option<Duration> {
-        self.call?.deadline
     }
 }
 
@@ -168,10 +170,6 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
     /// # Errors
     ///
     /// [`SinkError::Misconfigured`] if a limit is 0 or the sink's fencing is off.
-    ///
-    /// # Panics
-    ///
-    /// Outside of a tokio runtime.
     pub fn new<F>(driver: D, settings: CombinerSettings, handler: F) -> Result<Self, SinkError>
     where
         F: for<'a> Fn(&'a mut D::Transaction, &'a [&'a T]) -> BoxFuture<'a, Result<(), BoxError>>
@@ -190,8 +188,8 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
 
         let driver = Arc::new(driver);
         Ok(Self {
-            calls: Arc::new(Calls::start(Arc::clone(&driver), &settings)),
-            writes: Arc::new(Writes::start(Arc::clone(&driver), settings, Box::new(handler))),
+            calls: Arc::new(Calls::new(Arc::clone(&driver), &settings)),
+            writes: Arc::new(Writes::new(Arc::clone(&driver), settings, Box::new(handler))),
             driver,
             protected_turn: Arc::new(Semaphore::new(1)),
         })
@@ -201,6 +199,12 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
     #[must_use]
     pub fn driver(&self) -> &D {
         &self.driver
+    }
+
+    /// Waits until a transaction of `topic` may start.
+    #[doc(hidden)]
+    pub async fn take_ticket(&self, topic: &TopicName, is_shared: bool) -> Arc<Ticket> {
+        self.writes.tickets.take(topic, is_shared).await
     }
 
     /// Ends the server's session of a transaction of `grant` that was given up. No other may run under that grant.
@@ -228,7 +232,7 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
 
         // A suspended holder stays until its deadline. Waiting for it would take the reserved connections from the relay.
         let _turn = self.protected_turn.acquire().await;
-        let mut timeouts = statements.settings().timeouts(&grant.lease, None, None);
+        let mut timeouts = statements.settings().timeouts(&grant.lease, None);
         timeouts.statement = Some(PROTECTED_WAIT);
         let text = format!("{}; {}", timeouts.to_sql(), statements.register(grant, TIMEOUT_MIN));
 
@@ -346,9 +350,16 @@ impl<D: Driver, T: Send + Sync + 'static> WriteAtOnce for Combiner<D, T> {
         &self,
         grant: &Grant,
         row: &FenceRow,
-        part: Self::Data<'_>,
+        mut part: Self::Data<'_>,
         next: NextOffset,
     ) -> Result<(), SinkError> {
-        self.writes.write(Move { grant, sequence: row.sequence, next }, part).await
+        let ticket = part.ticket.take();
+        let place = part.place.take();
+        let write = Arc::new(Write { grant: grant.clone(), sequence: row.sequence, next, part });
+
+        match ticket {
+            Some(ticket) => self.writes.write_admitted(write, &ticket, place).boxed().await,
+            None => self.writes.write(write).boxed().await,
+        }
     }
 }

@@ -64,7 +64,7 @@ mod url;
 
 #[cfg(feature = "sdk")]
 #[doc(hidden)]
-pub use combiner::Runs;
+pub use combiner::Ticket;
 #[cfg(feature = "sdk")]
 pub use combiner::{Combiner, CombinerSettings, Part};
 #[cfg(feature = "driver")]

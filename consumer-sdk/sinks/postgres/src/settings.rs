@@ -117,30 +117,24 @@ impl PostgresSettings {
     }
 
     pub(crate) fn bounds(&self, lease: &Lease) -> String {
-        self.timeouts(lease, None, None).to_sql()
+        self.timeouts(lease, None).to_sql()
     }
 
-    /// The limits of a transaction that is cancelled after `limit`, and in which a service may make a `call`.
-    pub(crate) fn timeouts(
-        &self,
-        lease: &Lease,
-        limit: Option<Duration>,
-        call: Option<CallLimits>,
-    ) -> Timeouts {
-        let statement = match call.filter(|call| call.deadline.is_some()) {
-            Some(call) => call.statement_max(self.statement_timeout, STATEMENT_TIMEOUT),
-            None => Some(within_lease(lease, self.statement_timeout)),
-        };
-        let idle = match call {
-            Some(call) => call.pause_max(self.idle_in_transaction_timeout, IDLE_TIMEOUT),
-            None => within_lease(lease, self.idle_in_transaction_timeout),
+    /// The limits of a transaction in which a service may make a `call`.
+    pub(crate) fn timeouts(&self, lease: &Lease, call: Option<CallLimits>) -> Timeouts {
+        let Some(call) = call else {
+            return Timeouts {
+                statement: Some(within_lease(lease, self.statement_timeout)),
+                idle: within_lease(lease, self.idle_in_transaction_timeout),
+                response: None,
+            };
         };
 
-        let limited = |timeout: Duration| timeout.min(limit.unwrap_or(timeout)).max(TIMEOUT_MIN);
+        let is_statement_set = self.statement_timeout != STATEMENT_TIMEOUT;
         Timeouts {
-            statement: statement.map(limited),
-            idle: limited(idle),
-            response: call.and_then(CallLimits::response_max),
+            statement: is_statement_set.then(|| self.statement_timeout.max(TIMEOUT_MIN)),
+            idle: call.pause_max(self.idle_in_transaction_timeout, IDLE_TIMEOUT).max(TIMEOUT_MIN),
+            response: Some(call.response_max()),
         }
     }
 

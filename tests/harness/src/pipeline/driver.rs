@@ -17,6 +17,9 @@ pub const BATCHES: (&str, &str) = ("BATCHES", "on");
 /// Makes all handlers share transactions.
 pub const SHARING: (&str, &str) = ("TENURE_TRANSACTION_PER_MESSAGE", "off");
 
+/// Makes the partitions of a service run in parallel.
+pub const PARALLEL: (&str, &str) = ("TENURE_ONE_AT_A_TIME", "off");
+
 /// The driver with which [`link_program`] starts the Rust program.
 pub const RUST_LINK: &str = "rust";
 

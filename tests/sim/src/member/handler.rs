@@ -27,8 +27,7 @@ impl Work {
     /// Takes a batch that ends at `end` at the latest; returns its end.
     fn take_batch(&mut self, end: u64) -> u64 {
         let Some(Step::Run(run)) = &mut self.step else { return self.position };
-        let is_single = self.position < run.singly_before.get();
-        let limit = if is_single { 1 } else { run.ramp.records() as u64 };
+        let limit = run.ramp.records(offset(self.position)) as u64;
         run.ramp.advance();
 
         self.handler.taken = end.clamp(self.position, self.position.saturating_add(limit));

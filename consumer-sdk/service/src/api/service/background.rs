@@ -77,7 +77,7 @@ impl Background {
             tokio::join!(
                 OptionFuture::from(due),
                 backlog::monitor(&shared, &drivers, &inspector),
-                shared.monitor.run(&shared.home, inspector.clone()),
+                shared.monitor.run(&shared.home, &shared.turns, inspector.clone()),
             );
         });
 

@@ -1,6 +1,7 @@
 //! The dead letters of a service without a database.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::Arc;
 
@@ -8,33 +9,34 @@ use futures::future::BoxFuture;
 use tenure_sdk::OffsetWriter;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::letters::{LetterStore, failure, wire};
-use tenure_sdk::model::ErrorCode;
+use tenure_sdk::model::{ErrorCode, NextOffset};
 use tenure_sdk::sink::{BoxError, FencedWriter, SinkError};
 use tenure_sdk::source::Record;
 use tenure_stored::Change;
 
 use crate::letter_topic::LetterTopic;
-use crate::worker::Series;
 
 /// Returns when Kafka has the letters among `changes`. Only then may the offset pass their records.
+///
+/// `sent` has the records of this batch whose letters it has. A batch that is split does not send them again.
 pub(in crate::worker) async fn send(
     topic: &LetterTopic,
     changes: &[Change],
-    series: &mut Series,
+    sent: &mut BTreeSet<NextOffset>,
 ) -> Result<(), SinkError> {
     let mut letters = Vec::new();
     for change in changes {
         let Change::Letter { record, reason } = change else {
             unreachable!("without a database, no record is deferred or read from a table");
         };
-        if !series.sent_letters.contains(&record.offset) {
+        if !sent.contains(&record.offset) {
             letters.push((record, reason.as_str()));
         }
     }
 
     if !letters.is_empty() {
         Box::pin(topic.send(&letters)).await?;
-        series.sent_letters.extend(letters.iter().map(|(record, _)| record.offset));
+        sent.extend(letters.iter().map(|(record, _)| record.offset));
     }
     Ok(())
 }

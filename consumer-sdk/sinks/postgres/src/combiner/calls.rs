@@ -3,95 +3,108 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_model::NextOffset;
-use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::{Share, SinkError};
+use futures::stream;
+use tenure_sdk::grant::{Grant, Resource};
+use tenure_sdk::lease::{Lease, LeaseCheck};
+use tenure_sdk::sink::SinkError;
+use tenure_sdk::sink::poll::{Capacity, Job, Joined, Offer, Poll};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::yield_now;
+use tokio::time::timeout;
 
 use super::CombinerSettings;
-use super::queue::{Job, Outcome, Queue, Ticket, shared_grant};
-use super::schedule::{Company, End, Limits, Request};
 use crate::driver::Driver;
 use crate::statements::{Columns, Rows};
 
 /// One batch can wait for a paused owner while the other continues.
 const PARALLEL_MAX: usize = 2;
 
+/// The longest time for which one query delays others, in its batch or behind it.
+const DELAY_MAX: Duration = Duration::from_secs(2);
+
+/// A query with its resource, in whose order a batch locks the fences.
+type Query = (Resource, String);
+
+/// The queries of other partitions in a batch. Each gets its row, or `None` if it must run alone.
+type Others = [Job<Query, Option<Columns>>];
+
 pub(super) struct Calls<D> {
     driver: Arc<D>,
-    queue: Queue<String, Columns>,
+    poll: Poll<Option<Arc<OwnedSemaphorePermit>>>,
+    running: Arc<Semaphore>,
 }
 
 impl<D: Driver> Calls<D> {
-    pub(super) fn start(driver: Arc<D>, settings: &CombinerSettings) -> Self {
-        let limits = Limits {
-            partitions_max: settings.partitions_max,
-            records_max: usize::MAX,
-            parallel_max: PARALLEL_MAX,
+    pub(super) fn new(driver: Arc<D>, settings: &CombinerSettings) -> Self {
+        let capacity = Capacity {
+            record_count: usize::MAX,
+            size_bytes: usize::MAX,
+            partition_count: settings.partitions_max,
         };
-        let shared = Arc::clone(&driver);
-        let queue = Queue::start(limits, Share::alone(usize::MAX), move |jobs, ticket| {
-            run_shared(Arc::clone(&shared), jobs, ticket)
-        });
-        Self { driver, queue }
+        Self { driver, poll: Poll::new(capacity), running: Arc::new(Semaphore::new(PARALLEL_MAX)) }
     }
 
     /// Runs a `SELECT` that returns at most one row and is safe to repeat.
     pub(super) async fn call(&self, grant: &Grant, query: String) -> Result<Columns, SinkError> {
-        let request = Request {
-            topic: None,
-            resource: grant.resource.clone(),
-            position: (grant.epoch, NextOffset::ZERO),
-            record_count: 1,
-            wait: Duration::ZERO,
-            company: Company::Any,
-            has_deadline: false,
-            job: query.clone(),
+        let admit = || async {
+            // The partitions that start together join the first batch.
+            yield_now().await;
+            let permit = timeout(DELAY_MAX, Arc::clone(&self.running).acquire_owned()).await;
+            permit.ok()?.ok().map(Arc::new)
         };
-        let _ticket = match self.queue.submit(grant, request).await {
-            Outcome::Done(columns) => return Ok(columns),
-            Outcome::Alone(mut ticket) => {
-                ticket.end = End::Withdrawn;
-                Some(ticket)
-            }
-            Outcome::Again | Outcome::Unknown(_) => None,
+        let (_permit, place) = self.poll.gather(Offer::default(), stream::empty(), admit).await;
+
+        let is_live = grant.lease.check().is_ok();
+        let joined = match is_live.then_some(place) {
+            Some(place) => place.join((grant.resource.clone(), query.clone()), None).await,
+            None => Joined::Served(None),
         };
+        let shared_row = match joined {
+            Joined::Alone(_) => None,
+            Joined::Calls(own, others) => self.run_together(grant, &own, &others).await,
+            Joined::Served(row) => row,
+        };
+        if let Some(row) = shared_row {
+            return Ok(row);
+        }
 
         let mut rows = Box::pin(run(&*self.driver, grant, &query)).await?;
         Ok(rows.pop().unwrap_or_default())
     }
-}
 
-async fn run_shared<D: Driver>(
-    driver: Arc<D>,
-    jobs: Vec<Job<String, Columns>>,
-    mut ticket: Ticket<String, Columns>,
-) {
-    // After a failure each call is repeated directly, so no partition needs isolation.
-    ticket.end = End::Withdrawn;
-
-    // Every acquire sends the same check of privileges, which is run once.
-    let first_like =
-        |job: &Job<_, _>| jobs.iter().take_while(|other| other.request != job.request).count();
-    let numbers: Vec<usize> = jobs.iter().map(first_like).collect();
-    let distinct = jobs.iter().enumerate().filter(|(at, _)| numbers[*at] == *at);
-    let text: String = distinct
-        .map(|(at, job)| format!("SELECT *, {at} FROM ({}) AS call; ", job.request))
-        .collect();
-
-    let rows = match run(&*driver, &shared_grant(&jobs), &text).await {
-        Ok(rows) => rows,
-        Err(error) => {
-            tracing::debug!(%error, "batched calls failed; retrying separately");
-            return jobs.into_iter().for_each(|job| job.finish(Outcome::Again));
+    async fn run_together(&self, grant: &Grant, own: &Query, others: &Others) -> Option<Columns> {
+        // Every acquire sends the same check of privileges, which is run once.
+        let mut queries = Vec::from_iter(others.iter().map(|job| &job.request).chain([own]));
+        queries.sort();
+        let mut texts = Vec::new();
+        for (_, text) in queries {
+            if !texts.contains(&text) {
+                texts.push(text);
+            }
         }
-    };
 
-    for (job, number) in jobs.into_iter().zip(numbers) {
-        let number = Some(number.to_string());
-        let mut row =
-            rows.iter().find(|row| row.last() == Some(&number)).cloned().unwrap_or_default();
-        row.pop();
-        job.finish(Outcome::Done(row));
+        // This grant limits the batch, and its errors count against no partition.
+        let clock = Arc::clone(grant.lease.clock());
+        let ends_at = clock.now().after(grant.lease.within(DELAY_MAX));
+        let grant = Grant { lease: Lease::new(clock, ends_at, LeaseCheck::On), ..grant.clone() };
+
+        let select = |(at, text)| format!("SELECT *, {at} FROM ({text}) AS call; ");
+        let script = String::from_iter(texts.iter().enumerate().map(select));
+        let rows = Box::pin(run(&*self.driver, &grant, &script)).await;
+        let log = |error: &SinkError| {
+            tracing::debug!(%error, "batched calls failed; retrying separately");
+        };
+        let rows = rows.inspect_err(log).ok()?;
+
+        let row_of = |(_, text): &Query| {
+            let number = texts.iter().position(|each| *each == text).map(|at| at.to_string());
+            let mut row =
+                rows.iter().find(|row| row.last() == Some(&number)).cloned().unwrap_or_default();
+            row.pop();
+            Some(row)
+        };
+        others.iter().for_each(|job| drop(job.outcome.send_replace(row_of(&job.request))));
+        row_of(own)
     }
 }
 

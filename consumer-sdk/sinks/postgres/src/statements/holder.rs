@@ -35,14 +35,6 @@ impl Statements {
         )
     }
 
-    /// Returns a row if a transaction holds the fence.
-    pub(crate) fn select_holder(&self, grant: &Grant) -> String {
-        let holds_fence = self.holds_fence(grant);
-        format!(
-            "SELECT 1 FROM pg_locks, pg_database WHERE database = pg_database.oid AND {holds_fence}"
-        )
-    }
-
     /// Returns a row if the holder of the fence runs a statement, or has recently ended one.
     pub fn select_holder_at_work(&self, grant: &Grant) -> String {
         // A session belongs to its login role. One that waits for its client may never get the rest of its statement.

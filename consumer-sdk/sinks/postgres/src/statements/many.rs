@@ -23,44 +23,37 @@ pub(crate) struct Move<'a> {
 /// error without the cost of a procedure.
 pub(crate) const CHECK_FAILED: &str = "22P02";
 
-/// Longest wait for a serial [`Lock`]. Its holder may be in a deadlock, which takes a second to resolve.
+/// Longest wait for a [`Lock`]. Its holder may be in a deadlock, which takes a second to resolve.
 const LOCK_WAIT: Duration = Duration::from_millis(1500);
 
 /// The advisory locks that serialize a topic's transactions across processes after a conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lock {
     None,
-    /// Never waits. Fails with [`CHECK_FAILED`] beside a transaction with [`Lock::Announcing`].
+    /// Waits only for a serial transaction of the topic.
     Parallel,
-    /// Waits for the group's other serial transactions. The conflict may have been with another topic.
+    /// Waits for the topic's other transactions, and for the group's serial ones. The conflict may have been with another
+    /// topic.
     Serial,
-    /// The same, and excludes the topic's parallel transactions, so that their processes learn of the conflict.
-    Announcing,
 }
 
 impl Lock {
     /// Statements that take the lock. The last is a `SELECT`, to which expressions can be added.
     fn select(self, grant: &Grant, timeouts: Timeouts) -> Option<String> {
-        let [group, topic] = (self != Self::None).then(|| serial_keys(grant))?;
-        let serial = format!("pg_advisory_xact_lock({group})");
-        let wait_for = |locks: &str| match timeouts.statement {
+        let locks = match self {
+            Self::None => return None,
+            Self::Parallel => format!("pg_advisory_xact_lock_shared({})", serial_keys(grant)[0]),
+            Self::Serial => {
+                serial_keys(grant).map(|key| format!("pg_advisory_xact_lock({key})")).join(", ")
+            }
+        };
+
+        Some(match timeouts.statement {
             Some(_) => {
                 format!("SET LOCAL statement_timeout = {}; SELECT {locks}", LOCK_WAIT.as_millis())
             }
-            None => select_with_lock_timeout(locks, LOCK_WAIT),
-        };
-
-        match self {
-            Self::None => None,
-            Self::Parallel => Some(format!(
-                "SELECT (CASE WHEN pg_try_advisory_xact_lock_shared({topic}) THEN '0' \
-                 ELSE 'another process runs this topic serially' END)::int"
-            )),
-            Self::Serial => Some(wait_for(&serial)),
-            Self::Announcing => {
-                Some(wait_for(&format!("{serial}, pg_advisory_xact_lock({topic})")))
-            }
-        }
+            None => select_with_lock_timeout(&locks, LOCK_WAIT),
+        })
     }
 }
 
@@ -101,7 +94,7 @@ impl Statements {
             FORBID_COMMIT.to_owned()
         };
         let begin = format!("{}; {first}; {update}; {guard}", self.honor_read_only());
-        self.frame(&begin, Terms::new(true, lock, timeouts), scoping)
+        self.frame(&begin, Terms::new(true, timeouts), scoping)
     }
 
     /// `begin` must set up the commit guard.
@@ -128,30 +121,17 @@ impl Statements {
         format!("{}; {update}", timeouts.to_sql())
     }
 
-    /// Returns a row if the [`Lock`] of `grant` has holders, and each has recently begun or ended a statement.
+    /// Returns a row if the [`Lock`] of `grant` has holders, and each has recently begun or ended a statement, or waits for a
+    /// row, as in a deadlock.
     ///
     /// The holder of another login role is not visible, and counts as stalled.
     pub(crate) fn select_active_holders(grant: &Grant) -> String {
-        let [group, topic] = serial_keys(grant);
+        let [topic, group] = serial_keys(grant);
         format!(
             "SET LOCAL ROLE NONE; SELECT 1 FROM pg_locks JOIN pg_stat_activity USING (pid) \
              WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND datname = current_database() \
              AND (classid::bigint << 32 | objid::bigint) IN ({group}, {topic}) \
-             HAVING bool_and((state_change > clock_timestamp() - interval '1.2 s' OR wait_event = 'advisory') IS TRUE)"
-        )
-    }
-
-    /// Returns a row for each holder of the topic's [`Lock::Parallel`], and cancels its statement if it waits for the
-    /// holder of any [`Lock`]. The wait of another login role is not visible, and is left alone.
-    pub(crate) fn cancel_waiting(grant: &Grant) -> String {
-        let [group, topic] = serial_keys(grant);
-        format!(
-            "SET LOCAL ROLE NONE; WITH holder AS MATERIALIZED (SELECT pid, mode, wait_event_type \
-             FROM pg_locks JOIN pg_stat_activity USING (pid) \
-             WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND datname = current_database() \
-             AND (classid::bigint << 32 | objid::bigint) IN ({group}, {topic})) \
-             SELECT CASE WHEN wait_event_type = 'Lock' AND pg_blocking_pids(pid) && ARRAY(SELECT pid FROM holder) \
-             THEN pg_cancel_backend(pid) END FROM holder WHERE mode = 'ShareLock'"
+             HAVING bool_and((state_change > clock_timestamp() - interval '1.2 s' OR wait_event IN ('advisory', 'transactionid', 'tuple')) IS TRUE)"
         )
     }
 
@@ -194,10 +174,13 @@ fn select_with_lock_timeout(expressions: &str, limit: Duration) -> String {
     )
 }
 
-/// The keys of the group's and the topic's lock.
+/// The keys of the topic's and the group's lock. The topic's comes first, so that no parallel transaction starts while a
+/// serial one waits for the group's.
+///
+/// They differ from those of 0.1.7, whose members cancel the statements of other holders.
 fn serial_keys(grant: &Grant) -> [String; 2] {
-    let name = |topic| quoted(&format!("tenure_serial/{}/{topic}", grant.group));
-    ["", grant.topic.as_str()].map(|topic| format!("hashtextextended({}, 0)", name(topic)))
+    let name = |topic| quoted(&format!("tenure_shared/{}/{topic}", grant.group));
+    [grant.topic.as_str(), ""].map(|topic| format!("hashtextextended({}, 0)", name(topic)))
 }
 
 /// The arrays of resources and epochs. A resource contains no quote or backslash.

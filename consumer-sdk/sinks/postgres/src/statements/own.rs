@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::many::leader_epoch;
-use super::{Frame, HONOR_READ_ONLY, Lock, Move, Position, Scoping, Statements, Terms};
+use super::{Frame, HONOR_READ_ONLY, Move, Position, Scoping, Statements, Terms};
 use crate::settings::{Timeouts, millis};
 use crate::sql::quoted;
 
@@ -72,7 +72,7 @@ impl Statements {
             begin.push(RELEASE_SNAPSHOT.to_owned());
         }
 
-        self.frame(&begin.join("; "), Terms::new(false, Lock::None, timeouts), scoping)
+        self.frame(&begin.join("; "), Terms::new(false, timeouts), scoping)
     }
 
     /// Returns the first arguments of the call that moves the fence. Adds `statements` for the limits that it cannot apply, of

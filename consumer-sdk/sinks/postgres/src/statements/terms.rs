@@ -13,8 +13,6 @@ use std::time::Duration;
 use tenure_sdk::sink::{Recorder, SinkError};
 
 use super::{REFUSED_END, check_statement};
-
-use super::Lock;
 use crate::script::{self, Effect};
 use crate::settings::Timeouts;
 use crate::sqlstate::{LOCK_NOT_AVAILABLE, QUERY_CANCELED, is_conflict};
@@ -36,24 +34,16 @@ pub struct Terms {
     /// Whether [`RELEASE_LOCKS`](super::RELEASE_LOCKS) must follow a rollback.
     pub releases_locks: bool,
     /// The statement timeout that Tenure has set, or [`Duration::MAX`].
-    pub(crate) times_out_after: Duration,
-    /// A statement that is cancelled after this long may have been cancelled by Tenure.
-    cancels_after: Duration,
+    times_out_after: Duration,
 }
 
 impl Terms {
-    pub(super) fn new(is_shared: bool, lock: Lock, timeouts: Timeouts) -> Self {
+    pub(super) fn new(is_shared: bool, timeouts: Timeouts) -> Self {
         // The server's timeout is rounded down.
         let times_out_after = timeouts
             .statement
             .map_or(Duration::MAX, |timeout| timeout.saturating_sub(Duration::from_millis(1)));
 
-        // After a conflict, any process cancels the waiting statements of parallel transactions. They are then repeated
-        // serially, where the handler can catch a timeout of its own.
-        let cancels_after = match lock {
-            Lock::Parallel => Duration::ZERO,
-            Lock::None | Lock::Serial | Lock::Announcing => times_out_after,
-        };
         Self {
             is_shared,
             flush_after: (timeouts.idle / 3).min(FLUSH_AFTER_MAX),
@@ -61,14 +51,13 @@ impl Terms {
             response_max: timeouts.response,
             releases_locks: false,
             times_out_after,
-            cancels_after,
         }
     }
 
     /// Whether the error of a statement that ran for `took` fails the attempt, even if the handler catches it.
     #[must_use]
     pub fn is_imposed(&self, sqlstate: &str, took: Duration) -> bool {
-        is_conflict(sqlstate) || (sqlstate == QUERY_CANCELED && took >= self.cancels_after)
+        is_conflict(sqlstate) || (sqlstate == QUERY_CANCELED && took >= self.times_out_after)
     }
 }
 
@@ -245,22 +234,20 @@ mod tests {
     fn conflicts_and_cancellations_by_tenure_are_imposed() {
         let statement = Some(Duration::from_secs(9));
         let timeouts = Timeouts { statement, idle: Duration::from_secs(3), response: None };
-        for (lock, sqlstate, seconds, is_imposed) in [
-            (Lock::None, "40P01", 1, true),
-            (Lock::None, "40001", 0, true),
-            (Lock::None, "57014", 9, true),
-            (Lock::None, "57014", 8, false),
-            (Lock::Serial, "57014", 0, false),
-            (Lock::Parallel, "57014", 0, true),
-            (Lock::Parallel, "55P03", 9, false),
-            (Lock::Parallel, "23505", 9, false),
+        for (sqlstate, seconds, is_imposed) in [
+            ("40P01", 1, true),
+            ("40001", 0, true),
+            ("57014", 9, true),
+            ("57014", 8, false),
+            ("55P03", 9, false),
+            ("23505", 9, false),
         ] {
             let found =
-                Terms::new(true, lock, timeouts).is_imposed(sqlstate, Duration::from_secs(seconds));
-            assert_eq!(found, is_imposed, "{sqlstate} after {seconds} s with {lock:?}");
+                Terms::new(true, timeouts).is_imposed(sqlstate, Duration::from_secs(seconds));
+            assert_eq!(found, is_imposed, "{sqlstate} after {seconds} s");
         }
 
-        let own = Terms::new(false, Lock::None, Timeouts { statement: None, ..timeouts });
+        let own = Terms::new(false, Timeouts { statement: None, ..timeouts });
         assert!(!own.is_imposed("57014", Duration::from_secs(200)));
     }
 }

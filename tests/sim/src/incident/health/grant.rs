@@ -179,7 +179,7 @@ impl Grant {
             Output::Begin(Step::Run(run)) => {
                 self.machine.keep_failing_records(self.terms.has_second_opinion);
                 shared.times.begin(partition, epoch, !self.terms.loans.is_empty());
-                self.singly_before = Some(run.singly_before);
+                self.singly_before = Some(run.ramp.suspects_end());
                 self.free_since_ms = truth.now_ms;
             }
             Output::Report { phase, error } => {

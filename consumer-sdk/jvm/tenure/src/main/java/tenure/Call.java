@@ -63,6 +63,11 @@ record Call(
         in.list(each -> readEntry(each, values)));
   }
 
+  /** Starts the call for the next message. Returns false if the rest must come again instead. */
+  boolean startCall() {
+    return !Native.call(Native.Operation.START_CALL, id, null).hasMore();
+  }
+
   void returnRows(List<List<@Nullable String>> rows) {
     respond(success(false, rows).flag(false).integer(0));
   }

@@ -45,8 +45,11 @@ final class Lane {
   /** What the connection of the last such transaction received at its login. */
   private int processId;
 
-  /** The record of the running call, for the log. */
-  private volatile String subject = "";
+  /** The record of the running call, or the name of its batch, for the log. */
+  private volatile Object subject = "";
+
+  /** Whether a decoder runs, for the log. Only the lane's thread uses it. */
+  private boolean isDecoding;
 
   private Lane(Plan plan, Values values, Reserved reserved) {
     this.plan = plan;
@@ -140,7 +143,7 @@ final class Lane {
     if (open != null && open.isCommitted() && !hasEnded()) {
       Log.LOGGER.error(
           "the commit callbacks of {} have not finished, and are lost if the process exits",
-          Log.escape(subject));
+          Log.escape(subject.toString()));
     }
   }
 
@@ -193,6 +196,7 @@ final class Lane {
   private void respond(Call call) {
     setBusy(true);
     running = call;
+    isDecoding = call.kind() == Call.Kind.DECODE;
     try {
       checkOpen();
       perform(call);
@@ -282,11 +286,13 @@ final class Lane {
     Route route = route(call);
     int size = route.takesBatches() ? call.entries().size() : 1;
 
-    for (int start = 0; start < call.entries().size(); start += size) {
+    for (int start = 0; start < call.entries().size() && call.startCall(); start += size) {
       List<Message<@Nullable Object>> messages = new ArrayList<>(size);
+      isDecoding = route.topic().step == null;
       for (Call.Entry entry : call.entries().subList(start, start + size)) {
         messages.add(route.message(size == 1 ? select(entry) : entry));
       }
+      isDecoding = false;
       if (size > 1) {
         subject = "a batch of " + call.entries().get(0).record().topic();
       }
@@ -391,9 +397,7 @@ final class Lane {
     }
 
     String code =
-        call.kind() == Call.Kind.DECODE
-            ? "decoder"
-            : call.kind() == Call.Kind.BEFORE ? "before step" : "handler";
+        isDecoding ? "decoder" : call.kind() == Call.Kind.BEFORE ? "before step" : "handler";
     String message = "the " + code + " failed";
     String text = Log.escape(message + " at " + subject + ": " + failure.message());
     if (call.kind() == Call.Kind.HANDLE
@@ -410,7 +414,7 @@ final class Lane {
   }
 
   private Call.Entry select(Call.Entry entry) {
-    subject = entry.record().toString();
+    subject = entry.record();
     return entry;
   }
 

@@ -28,7 +28,8 @@ final class Native {
     IS_NEW_FAILURE,
     IS_NEW_TRACEBACK,
     NOTE_UNFENCED,
-    NOTE_ABSORBED
+    NOTE_ABSORBED,
+    START_CALL
   }
 
   private Native() {}

@@ -154,8 +154,8 @@ public final class Service implements AutoCloseable {
   }
 
   /**
-   * Runs at most {@code count} transactions of {@code topics} at once in this process. The others
-   * wait without a connection.
+   * Runs up to {@code count} calls of {@code topics} at once in this process, beside the one call
+   * of the service's other topics. The others wait without a connection.
    *
    * @param topics names or patterns, as in {@link Topic#of}
    */

@@ -1,7 +1,6 @@
 package tenure.spring.internal.group;
 
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
@@ -327,20 +326,15 @@ public final class Group {
     }
   }
 
-  /** Code that was written for one consumer thread may lose updates in several. */
-  private void limitCalls(Service service, List<Endpoint> included) {
-    var serial = new ArrayList<String>();
+  /** The other listeners of the group share the service's one call at a time. */
+  private static void limitCalls(Service service, List<Endpoint> included) {
     for (var endpoint : included) {
       var listener = endpoint.description();
       if (listener.kind() == Endpoint.Kind.KAFKA_LISTENER) {
         service.limitCalls(listener.concurrency(), listener.topics());
-      } else if (listener.concurrency() == 1) {
-        serial.addAll(listener.topics());
+      } else if (listener.concurrency() > 1) {
+        service.limitCalls(Integer.MAX_VALUE, listener.topics());
       }
-    }
-
-    if (setting("one-at-a-time").isEmpty() && !serial.isEmpty()) {
-      service.limitCalls(1, serial);
     }
   }
 

@@ -315,8 +315,8 @@ class Lane:
         kept = route.take_messages(call)
         if route.takes_batches:
             messages = [await self._unused(call, route, each) for each in kept]
-            only = {"partition": kept[0].partition, "offset": kept[0].offset}
-            self._position = only if len(kept) == 1 else {}
+            if len(kept) == 1:
+                self._position = {"partition": kept[0].partition, "offset": kept[0].offset}
             return await self._call_and_report(call, route, messages, 0)
 
         yields_at = time.monotonic() + YIELD_SECONDS

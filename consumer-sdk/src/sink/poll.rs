@@ -10,12 +10,12 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::OptionFuture;
 use futures::{Stream, StreamExt};
-use tokio::sync::{Mutex, mpsc, oneshot, watch};
+use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::SinkError;
@@ -49,8 +49,9 @@ pub struct Poll<T> {
     capacity: parking_lot::Mutex<Capacity>,
     /// The oldest first. Each partition has at most one.
     waiting: watch::Sender<VecDeque<Waiting<T>>>,
-    /// Whether these fill a batch. Unlike `waiting`, it does not wake every partition at each change.
-    is_full: watch::Sender<bool>,
+    /// Whether these fill a batch. The partitions wait on `has_room`, which wakes them in order, and not at each change.
+    is_full: AtomicBool,
+    has_room: Notify,
     leader: Mutex<()>,
     last_id: AtomicU64,
 }
@@ -75,7 +76,8 @@ impl<T> Poll<T> {
         Self {
             capacity: capacity.into(),
             waiting: watch::Sender::default(),
-            is_full: watch::Sender::default(),
+            is_full: AtomicBool::default(),
+            has_room: Notify::new(),
             leader: Mutex::default(),
             last_id: AtomicU64::default(),
         }
@@ -118,10 +120,14 @@ impl<T> Poll<T> {
 
     async fn grow(&self, id: u64, larger: impl Stream<Item = Offer>) -> Infallible {
         let mut larger = pin!(larger);
-        let mut is_full = self.is_full.subscribe();
 
         loop {
-            drop(is_full.wait_for(|is_full| !is_full).await);
+            let room = self.has_room.notified();
+            if self.is_full.load(Ordering::SeqCst) {
+                room.await;
+                continue;
+            }
+
             let Some(offer) = larger.next().await else { return pending().await };
 
             self.change(|all| {
@@ -149,7 +155,7 @@ impl<T> Poll<T> {
         let mut waiting = self.waiting.subscribe();
         loop {
             let due = waiting.borrow_and_update().iter().map(|waiting| waiting.due).min();
-            if *self.is_full.borrow() || due.is_some_and(|due| due <= Instant::now()) {
+            if self.is_full.load(Ordering::SeqCst) || due.is_some_and(|due| due <= Instant::now()) {
                 return;
             }
 
@@ -187,7 +193,9 @@ impl<T> Poll<T> {
             change(all);
 
             let (_, is_full) = divide(all.iter().map(|each| each.offer), *self.capacity.lock());
-            self.is_full.send_if_modified(|known| std::mem::replace(known, is_full) != is_full);
+            if self.is_full.swap(is_full, Ordering::SeqCst) && !is_full {
+                self.has_room.notify_waiters();
+            }
         });
     }
 }

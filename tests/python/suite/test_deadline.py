@@ -63,7 +63,7 @@ def test_half_of_the_pool_remains_for_the_application(db):
     topic, running_calls, released = Topic(8), [], threading.Event()
     topic.produce(range(8))
     with ConnectionPool(db.url, min_size=8) as pool:
-        service = tenure.Service(topic.name, **topic.settings(database=pool))
+        service = tenure.Service(topic.name, **topic.settings(database=pool, one_at_a_time=False))
 
         @service.on(topic.name)
         def handle(message, tx: psycopg.Connection):

@@ -5,8 +5,6 @@ import io
 import sqlite3
 import subprocess
 import sys
-import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, contextmanager, suppress
 from types import SimpleNamespace
 from typing import Any
@@ -174,24 +172,26 @@ def test_middleware_cannot_reject_a_deadlock(db):
     assert db.sql("SELECT * FROM tenure_dead_letter") == []
 
 
-SLEEP = "SELECT pg_sleep(100)::text"
+CONFLICT = "SELECT conflict()"
+CONFLICTS = """
+    CREATE FUNCTION conflict() RETURNS text LANGUAGE plpgsql
+        AS $$ BEGIN RAISE deadlock_detected; END $$;
+    CREATE TABLE conflicting (id int CHECK (conflict() IS NULL))"""
 
 
 def in_pipeline(tx):
     with tx.pipeline():
-        tx.execute(SLEEP)
+        tx.execute(CONFLICT)
 
 
 def in_copy(tx):
-    """The timeout expires while no call of psycopg is waiting."""
-    with tx.cursor().copy("COPY audit FROM STDIN") as copy:
-        time.sleep(10.1)
+    with tx.cursor().copy("COPY conflicting FROM STDIN") as copy:
         copy.write_row([1])
 
 
 def in_named_cursor(connection):
     cursor = connection.cursor("named")
-    cursor.execute(SLEEP)
+    cursor.execute(CONFLICT)
     next(iter(cursor))
 
 
@@ -200,42 +200,35 @@ def below(session):
 
 
 async def in_prepared_statement(tx):
-    await (await tx.prepare(SLEEP)).fetch()
+    await (await tx.prepare(CONFLICT)).fetch()
 
 
 async def in_cursor(tx):
-    await (await tx.cursor(SLEEP)).fetchrow()
+    await (await tx.cursor(CONFLICT)).fetchrow()
 
 
 PATHS = {
     "psycopg-pipeline": (stacks.PSYCOPG, in_pipeline),
     "psycopg-copy": (stacks.PSYCOPG, in_copy),
     "psycopg-cursor": (stacks.PSYCOPG, in_named_cursor),
-    "psycopg-stream": (stacks.PSYCOPG, lambda tx: list(tx.cursor().stream(SLEEP))),
-    "async-psycopg": (stacks.ASYNC_PSYCOPG, lambda tx: tx.execute(SLEEP)),
+    "psycopg-stream": (stacks.PSYCOPG, lambda tx: list(tx.cursor().stream(CONFLICT))),
+    "async-psycopg": (stacks.ASYNC_PSYCOPG, lambda tx: tx.execute(CONFLICT)),
     "psycopg2-cursor": (stacks.SESSIONS[1], lambda tx: in_named_cursor(below(tx))),
     "psycopg2-copy": (
         stacks.SESSIONS[1],
-        lambda tx: below(tx).cursor().copy_expert(f"COPY ({SLEEP}) TO STDOUT", io.StringIO()),
+        lambda tx: below(tx).cursor().copy_expert(f"COPY ({CONFLICT}) TO STDOUT", io.StringIO()),
     ),
     "asyncpg-prepared": (stacks.ASYNCPG, in_prepared_statement),
     "asyncpg-cursor": (stacks.ASYNCPG, in_cursor),
-    "asyncpg-many": (stacks.ASYNCPG, lambda tx: tx.executemany(SLEEP, [[]])),
-    "asyncpg-copy": (stacks.ASYNCPG, lambda tx: tx.copy_from_query(SLEEP, output=io.BytesIO())),
+    "asyncpg-many": (stacks.ASYNCPG, lambda tx: tx.executemany(CONFLICT, [[]])),
+    "asyncpg-copy": (stacks.ASYNCPG, lambda tx: tx.copy_from_query(CONFLICT, output=io.BytesIO())),
 }
 
 
-def test_timeout_of_tenure_that_a_handler_ignores_fails_the_attempt():
-    """Only shared transactions have it. All paths wait for the timeout at once."""
-
-    def check(stack, action):
-        db = Database()
-        with db.connection:
-            check_failed(db, "57014", stack, ignoring(stack, action), shares=True)
-
-    with ThreadPoolExecutor(len(PATHS)) as threads:
-        checks = {name: threads.submit(check, *path) for name, path in PATHS.items()}
-    assert {name: each.exception() for name, each in checks.items()} == dict.fromkeys(PATHS)
+@pytest.mark.parametrize(("stack", "action"), PATHS.values(), ids=PATHS)
+def test_deadlock_on_any_path_of_a_driver_fails_the_attempt(db, stack, action):
+    db.sql(CONFLICTS)
+    check_failed(db, "40P01", stack, ignoring(stack, action), shares=True)
 
 
 @pytest.mark.parametrize("stack", [stacks.PSYCOPG, stacks.ASYNCPG, stacks.SESSIONS[1]], ids=repr)
@@ -245,7 +238,7 @@ def test_errors_that_a_handler_causes_stay_catchable(db, stack):
         "INSERT INTO single VALUES (1), (1)",
         "LOCK locked NOWAIT",
         "SET LOCAL lock_timeout = 1; LOCK locked",
-        f"SET LOCAL statement_timeout = 1; {SLEEP}",
+        f"SET LOCAL statement_timeout = 1; {CONFLICT}",
     ]
 
     async def body(order, tx):

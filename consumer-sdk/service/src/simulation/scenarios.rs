@@ -355,8 +355,8 @@ pub(super) fn three_processes_keep_up_on_shared_rows() {
         hold(&world, "table a", 1).await;
         pass(45).await;
 
-        // The table takes one second, and a deadlock for each process but the last takes another.
-        assert_within(&world.audit("a"), Duration::from_secs(1) + DELAY_MAX);
+        // The table and two deadlocks take a second each, and the backlog that they leave about as long.
+        assert_within(&world.audit("a"), Duration::from_millis(4500));
         assert_occurred("40P01", world.count("40P01"));
     });
 }

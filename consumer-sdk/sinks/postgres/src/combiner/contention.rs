@@ -3,7 +3,7 @@
 //! | Event | Result |
 //! |---|---|
 //! | A conflict | The topic is serial for 30 times as long as the failed attempt took |
-//! | A commit under a backlog, while as many ran as may | One more may run, unless the topic is serial |
+//! | A second commit in a row under a backlog, while as many ran as may | One more may run, unless the topic is serial |
 //! | A commit while fewer ran | One fewer may run |
 //! | The holder of the topic's lock does nothing | The topic runs without that lock for a short time |
 //!
@@ -28,13 +28,22 @@ pub(super) struct Contention {
     /// How many may run unless the topic is serial.
     width: usize,
     width_max: usize,
+    /// Whether the last commit has shown a backlog. One alone may only have waited for a lock.
+    had_backlog: bool,
     serial_until: Option<Instant>,
     unlocked_until: Option<Instant>,
 }
 
 impl Contention {
     pub(super) fn new(width: usize, width_max: usize) -> Self {
-        Self { running_count: 0, width, width_max, serial_until: None, unlocked_until: None }
+        Self {
+            running_count: 0,
+            width,
+            width_max,
+            had_backlog: false,
+            serial_until: None,
+            unlocked_until: None,
+        }
     }
 
     /// Whether another transaction may start.
@@ -55,11 +64,12 @@ impl Contention {
 
     /// Returns whether more transactions may run than before.
     pub(super) fn note_commit(&mut self, has_backlog: bool, now: Instant) -> bool {
+        let had_backlog = std::mem::replace(&mut self.had_backlog, has_backlog);
         if self.running_count < self.width {
             self.width = (self.width - 1).max(1);
             return false;
         }
-        has_backlog && self.widen(now)
+        had_backlog && has_backlog && self.widen(now)
     }
 
     /// Returns whether one more transaction may run.
@@ -106,7 +116,9 @@ mod tests {
         let now = Instant::now();
         let mut contention = Contention::new(1, 3);
 
-        for (has_backlog, width) in [(false, 1), (true, 1), (true, 2), (true, 3), (true, 3)] {
+        for (has_backlog, width) in
+            [(true, 1), (false, 1), (true, 1), (true, 1), (true, 2), (true, 3), (true, 3)]
+        {
             assert_eq!(fill(&mut contention, now), width);
             contention.note_commit(has_backlog, now);
         }

@@ -111,7 +111,7 @@ class PoolTest extends Fixture {
   void twentyServicesShareHalfOfThePoolAndABlockedOneLeavesAConnection() throws Exception {
     Broker.create(name);
     List<Service> others = new ArrayList<>();
-    Service blocked = service();
+    Service blocked = service().set("one-at-a-time", "off");
     for (int number = 0; number < 4; number++) {
       Broker.create(name + "_" + number, "1");
       blocked.on(

@@ -160,6 +160,52 @@ pub struct SlowCall {
     pub age: Duration,
 }
 
+/// The window of a partition whose keys run in parallel, or whose handler has a `before` step.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WindowState {
+    /// The oldest unfinished record, or the next one to read. The committed offset follows it.
+    pub offset: NextOffset,
+    /// How many offsets beyond it are finished, and will not be handled again.
+    pub finished_count: u64,
+    /// The offset after the newest of those; `offset` if there is none.
+    pub finished_end: NextOffset,
+    /// How many records have been read, and are not finished.
+    pub unfinished_count: u32,
+    /// Whether no further record is read until one finishes.
+    pub is_full: bool,
+    /// The oldest record that fails, pauses or has run for 3 s or more.
+    pub blocked: Option<BlockedRecord>,
+}
+
+/// A record that holds up its key.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlockedRecord {
+    /// Its offset.
+    pub offset: NextOffset,
+    /// What keeps it from finishing.
+    pub cause: BlockCause,
+    /// The time since its first attempt began, in whole seconds.
+    pub age: Duration,
+    /// How many records of its key wait behind it.
+    pub waiting_count: u32,
+    /// How many records of the partition are blocked, including this one.
+    pub blocked_count: u32,
+}
+
+/// What keeps a record from finishing.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BlockCause {
+    /// Its first attempt is still running.
+    Slow,
+    /// Its last attempt has requested a pause, for this reason. That is empty if the service withholds reasons.
+    Paused(String),
+    /// Its last attempt has failed with this error.
+    Failed(String),
+}
+
 /// A database lock for which the member waits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]

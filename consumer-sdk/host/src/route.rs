@@ -32,6 +32,7 @@ pub(crate) struct LaneRoute<X> {
     /// Of the decoder and the `before` step. It starts when a call has its lane.
     pub(crate) step_deadline: Deadline,
     pub(crate) concurrency: Option<u16>,
+    pub(crate) parallel_keys: Option<u16>,
     pub(crate) decoder_lanes: Arc<Lanes>,
     pub(crate) before_lanes: Arc<Lanes>,
     pub(crate) handler_lanes: Arc<Lanes>,
@@ -98,6 +99,10 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
 
     fn concurrency(&self) -> Option<usize> {
         self.concurrency.map(usize::from)
+    }
+
+    fn parallel_keys(&self) -> Option<usize> {
+        self.parallel_keys.map(usize::from)
     }
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {

@@ -69,6 +69,7 @@ struct Topic {
     takes_batches: bool,
     shares: Option<bool>,
     concurrency: Option<u16>,
+    parallel_keys: Option<u16>,
     deadline: Option<Duration>,
 }
 
@@ -104,6 +105,7 @@ impl Plan {
             takes_batches,
             shares,
             concurrency,
+            parallel_keys: None,
             deadline: None,
         });
     }
@@ -119,6 +121,13 @@ impl Plan {
     pub fn decode_separately(&mut self) {
         if let Some(topic) = self.topics.last_mut() {
             topic.may_decode_in_call = false;
+        }
+    }
+
+    /// Lets up to `count` calls of the last handler run at once, each for another key.
+    pub fn set_parallel_keys(&mut self, count: u16) {
+        if let Some(topic) = self.topics.last_mut() {
+            topic.parallel_keys = Some(count);
         }
     }
 
@@ -234,7 +243,7 @@ impl Plan {
     /// Limits each handler whose calls may overlap to its lanes. The wait for a lane must not count towards a deadline.
     fn lane_limits(&self) -> Result<Vec<CallLimit>> {
         let mut terms = Terms::default();
-        for Topic { name, .. } in &self.topics {
+        for Topic { name, .. } in self.topics.iter().filter(|topic| topic.parallel_keys.is_none()) {
             if self.settings.parallel_partitions || self.terms.limited.contains(name) {
                 terms.limit_calls(self.settings.connections_max, slice::from_ref(name))?;
             }
@@ -270,9 +279,14 @@ impl Plan {
                 deadline,
                 step_deadline: Deadline::of(&self.settings),
                 concurrency,
+                parallel_keys: topic.parallel_keys,
                 decoder_lanes: Lanes::new(context, &self.settings, lane_count),
                 before_lanes: Lanes::new(context, &self.settings, concurrency.unwrap_or(0)),
-                handler_lanes: Lanes::new(context, &self.settings, lane_count),
+                handler_lanes: Lanes::new(
+                    context,
+                    &self.settings,
+                    topic.parallel_keys.unwrap_or(lane_count),
+                ),
             };
             service = service.route(name, route);
         }

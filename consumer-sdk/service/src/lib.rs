@@ -49,7 +49,7 @@ pub use homes::postgres_sqlx;
 pub use homes::sqlite;
 pub use outbox::publish::Publish;
 pub use outbox::record::OutputRecord;
-pub use route::rejection::{reject, retry_after, skip};
+pub use route::rejection::{pause, reject, retry_after, skip};
 pub use settings::Settings;
 pub use stored::records::{DeadLetter, DeferredRecord};
 pub use tenure_kafka as kafka;
@@ -62,8 +62,8 @@ pub mod prelude {
     pub use tokio;
 
     pub use crate::{
-        Message, OutputRecord, Publish as _, Result, Service, Settings, Topic, reject, retry_after,
-        skip,
+        Message, OutputRecord, Publish as _, Result, Service, Settings, Topic, pause, reject,
+        retry_after, skip,
     };
 }
 

@@ -58,6 +58,11 @@ pub trait Route<X>: Send + Sync + 'static {
     /// How many `before` steps may run at once; `None` without that step.
     fn concurrency(&self) -> Option<usize>;
 
+    /// How many calls of the handler may run at once, each for another key; `None` if they follow the partition's order.
+    fn parallel_keys(&self) -> Option<usize> {
+        None
+    }
+
     /// Runs the `before` step.
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>>;
 

@@ -144,6 +144,10 @@ where
         self.topic.concurrency
     }
 
+    fn parallel_keys(&self) -> Option<usize> {
+        self.topic.parallel_keys
+    }
+
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
         let record = Arc::clone(&entry.record);
         let step = self.topic.run_before(entry);

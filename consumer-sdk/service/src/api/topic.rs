@@ -25,6 +25,7 @@ type Step<T> = Box<dyn Fn(Message<T>) -> BoxFuture<'static, Result<Value, BoxErr
 pub struct Topic<T, B = ()> {
     pub(crate) name: String,
     pub(crate) concurrency: Option<usize>,
+    pub(crate) parallel_keys: Option<usize>,
     pub(crate) conditions: Vec<Condition>,
     pub(crate) shares: Option<bool>,
     decode: Step<()>,
@@ -62,6 +63,7 @@ impl<T: Send + Sync + 'static> Topic<T> {
         Self {
             name: name.into(),
             concurrency: None,
+            parallel_keys: None,
             conditions: Vec::new(),
             shares: None,
             decode: erase(decode),
@@ -81,11 +83,12 @@ impl<T: Send + Sync + 'static> Topic<T> {
         F: Fn(Message<T>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = anyhow::Result<B>> + Send + 'static,
     {
-        let Self { name, conditions, shares, decode, unit, .. } = self;
+        let Self { name, parallel_keys, conditions, shares, decode, unit, .. } = self;
         let concurrency = Some(concurrency);
         Topic {
             name,
             concurrency,
+            parallel_keys,
             conditions,
             shares,
             decode,
@@ -126,6 +129,16 @@ impl<T: Send + Sync + 'static, B> Topic<T, B> {
     #[must_use]
     pub fn share_transactions(self, shares: bool) -> Self {
         Self { shares: Some(shares), ..self }
+    }
+
+    /// Lets up to `count` calls of an [`on`](crate::Service::on) handler run at once in this process, each for another key.
+    ///
+    /// The records of a key stay in order, and records without a key are independent. A record that fails, pauses or is slow
+    /// holds up only its key. Each call has its own transaction, so keys that share a row must lock it.
+    /// `docs/develop/parallel-keys.md` has the details.
+    #[must_use]
+    pub fn parallel_keys(self, count: usize) -> Self {
+        Self { parallel_keys: Some(count), ..self }
     }
 
     pub(crate) fn run_decoder(

@@ -5,12 +5,16 @@ mod decided;
 use std::error::Error;
 use std::time::Duration;
 
+use tenure_sdk::HandlerError;
 pub(crate) use tenure_sdk::sink::describe;
 use tenure_sdk::sink::{BoxError, ErrorClass, SinkError, causes};
 
 use self::decided::Decided;
 use crate::route::condition::Unselected;
 use crate::route::delivery::{Delivery, Origin};
+
+/// A longer pause ends after this time, and the record's next attempt can renew it.
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// Creates the error with which a decoder, a `before` step or a handler declares a record invalid.
 ///
@@ -35,6 +39,19 @@ pub fn reject(reason: impl Into<BoxError>) -> anyhow::Error {
 #[must_use]
 pub fn retry_after(delay: Duration) -> anyhow::Error {
     decide(Decision::Defer(delay), None)
+}
+
+/// Creates the error with which a decoder, a `before` step or a handler makes its record wait, in order.
+///
+/// The handler's writes for it are rolled back, and the record comes again after `delay`. With
+/// [parallel keys](crate::Topic::parallel_keys), and in a `before` step, only the later records of its key wait for it.
+/// Otherwise its partition does. A pause never counts as an attempt or as a failure.
+///
+/// Add a reason for operators with `.context("the endpoint is down")`.
+#[must_use]
+pub fn pause(delay: Duration) -> anyhow::Error {
+    // The longest duration would park the partition.
+    HandlerError::pause_for(delay.min(PAUSE_MAX), "the record waits").into()
 }
 
 /// Creates the error with which a decoder, a `before` step or a handler ignores a record on purpose.

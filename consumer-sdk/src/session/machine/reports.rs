@@ -29,6 +29,8 @@ pub struct Status {
     pub failed_runs: u32,
     /// The record at which the grant waits for another member.
     pub awaited_type: Option<Box<v1::AwaitedType>>,
+    /// Set if records finish out of order.
+    pub window: Option<Box<crate::report::WindowState>>,
 }
 
 impl Status {
@@ -44,6 +46,7 @@ impl Status {
             objection: None,
             failed_runs: 0,
             awaited_type: None,
+            window: None,
         }
     }
 

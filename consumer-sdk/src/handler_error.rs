@@ -49,6 +49,13 @@ impl HandlerError {
     pub fn pause_for(length: Duration, reason: impl Into<BoxError>) -> Self {
         Self::PauseFor { length, source: reason.into() }
     }
+
+    /// The pause that `error` requests, whatever it is wrapped in.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pause_of(error: &(dyn std::error::Error + 'static)) -> Option<Duration> {
+        Failure::of(error).pause
+    }
 }
 
 impl fmt::Display for HandlerError {

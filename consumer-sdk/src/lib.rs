@@ -39,6 +39,9 @@ pub mod consumer;
 mod coordinator;
 mod counters;
 mod failure;
+#[doc(hidden)]
+#[allow(missing_docs, reason = "not part of the public API")]
+pub mod finished;
 pub mod grant;
 mod handler_error;
 mod journal;

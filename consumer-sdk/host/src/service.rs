@@ -275,7 +275,11 @@ impl Plan {
                     && !takes_batches
                     && concurrency.is_none(),
                 takes_batches,
-                sharing: Sharing::new(shares, takes_batches, &self.settings),
+                sharing: Sharing::new(
+                    shares.or(topic.parallel_keys.map(|_| false)),
+                    takes_batches,
+                    &self.settings,
+                ),
                 deadline,
                 step_deadline: Deadline::of(&self.settings),
                 concurrency,

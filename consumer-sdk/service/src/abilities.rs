@@ -16,6 +16,8 @@ pub struct Abilities {
     pub combines_partitions: bool,
     /// It has an outbox.
     pub publishes: bool,
+    /// It can store what is finished beyond the offset.
+    pub runs_parallel_keys: bool,
 }
 
 impl Abilities {
@@ -26,12 +28,23 @@ impl Abilities {
         has_server: false,
         combines_partitions: true,
         publishes: false,
+        runs_parallel_keys: true,
     };
 
-    const SQLITE: Self =
-        Self { rolls_back: true, stores_records: true, combines_partitions: false, ..Self::NONE };
+    const SQLITE: Self = Self {
+        rolls_back: true,
+        stores_records: true,
+        combines_partitions: false,
+        runs_parallel_keys: false,
+        ..Self::NONE
+    };
     const MYSQL: Self = Self { has_server: true, ..Self::SQLITE };
-    const POSTGRES: Self = Self { combines_partitions: true, publishes: true, ..Self::MYSQL };
+    const POSTGRES: Self = Self {
+        combines_partitions: true,
+        publishes: true,
+        runs_parallel_keys: true,
+        ..Self::MYSQL
+    };
 
     pub(crate) const fn of(dialect: Option<Dialect>) -> Self {
         match dialect {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use tenure_sdk::ConsumerBuilder;
+use tenure_sdk::finished::{Checkpoint, Marker, StoredMarkers};
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::model::{Epoch, NextOffset, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
@@ -20,6 +21,7 @@ use tenure_sdk::sink::{
     Reconnect, SinkError, Verified,
 };
 use tenure_sink_postgres::Ticket;
+pub(crate) use tenure_sink_postgres::statements::Holder;
 use tenure_sink_postgres::statements::Watch;
 use tenure_stored::{Change, Tables};
 
@@ -82,6 +84,14 @@ impl<X> Work<X> {
     fn statements(&self) -> Vec<String> {
         let Some(tables) = &self.tables else { return Vec::new() };
         self.changes.iter().flat_map(|change| tables.statements(change)).collect()
+    }
+
+    /// Removes the statements that update a row which all calls of the grant share, so that they can follow the handler.
+    pub(crate) fn take_shared_statements(&mut self) -> Vec<String> {
+        let Some(tables) = &self.tables else { return Vec::new() };
+        let shared =
+            self.changes.extract_if(.., |change| matches!(change, Change::NoteRetried { .. }));
+        shared.flat_map(|change| tables.statements(&change)).collect()
     }
 
     fn has_stored(&self) -> bool {
@@ -173,6 +183,46 @@ pub trait Home: Send + Sync + Sized + 'static {
         next: NextOffset,
     ) -> Pending<'a, ()>;
 
+    /// Reads what is finished beyond the offset of a registered grant. If the handler `is_parallel`, it will add to that.
+    fn read_markers<'a>(
+        &'a self,
+        _writer: &'a mut <Self::Sink as FencedSink>::Writer,
+        _grant: &'a Grant,
+        _is_parallel: bool,
+    ) -> Pending<'a, StoredMarkers> {
+        Box::pin(std::future::ready(Ok(StoredMarkers::default())))
+    }
+
+    /// As [`Home::write`], for one record beside those of other keys. It moves no offset.
+    fn write_marked(
+        &self,
+        _grant: Grant,
+        _work: Work<Self::Tx>,
+        _marker: Marker,
+    ) -> Pending<'static, ()> {
+        no_parallel_keys()
+    }
+
+    /// Moves the offset while such writes run. Returns the new sequence of the fence.
+    fn checkpoint<'a>(
+        &'a self,
+        _writer: &'a mut <Self::Sink as FencedSink>::Writer,
+        _grant: &'a Grant,
+        _checkpoint: &'a Checkpoint,
+    ) -> Pending<'a, u64> {
+        no_parallel_keys()
+    }
+
+    /// A query that returns a row if parallel keys can run, and the script that installs what they need, if anything.
+    fn keys_sql(&self) -> Option<(String, String)> {
+        None
+    }
+
+    /// How many calls of one topic the connections allow at once.
+    fn calls_max(&self) -> usize {
+        usize::MAX
+    }
+
     /// Waits until a transaction of `topic` may start, in a home that schedules them.
     fn take_ticket<'a>(
         &'a self,
@@ -207,19 +257,19 @@ pub trait Home: Send + Sync + Sized + 'static {
         self.fence_sql().map_or_else(|| "tenure_fence".to_owned(), |(table, _)| table)
     }
 
-    /// A query that returns a row if the transaction that has locked the fence of `grant` runs a statement, or has recently
+    /// A query that returns a row if the transaction of `holder` runs a statement, or has recently
     /// ended one. `None` if the database cannot find it.
-    fn select_holder_at_work(&self, _grant: &Grant) -> Option<String> {
+    fn select_holder_at_work(&self, _holder: Holder<'_>) -> Option<String> {
         None
     }
 
-    /// Ends the server's session of a transaction of `grant` that was given up.
-    fn end_session(&self, _grant: &Grant) -> Pending<'static, ()> {
+    /// Ends the server's session of a transaction that was given up.
+    fn end_session(&self, _holder: Holder<'_>) -> Pending<'static, ()> {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Cancels the statement that a handler of `grant` has abandoned, if the server still runs one.
-    fn cancel_abandoned<'a>(&'a self, _grant: &'a Grant) -> Pending<'a, ()> {
+    /// Cancels the statement that a handler has abandoned, if the server still runs one.
+    fn cancel_abandoned<'a>(&'a self, _holder: Holder<'a>) -> Pending<'a, ()> {
         Box::pin(std::future::ready(Ok(())))
     }
 
@@ -340,6 +390,10 @@ impl<H: Home> Classify for H {
     fn classify_link(&self, link: &(dyn Error + 'static)) -> Option<ErrorClass> {
         self.class_of(link)
     }
+}
+
+fn no_parallel_keys<'a, T>() -> Pending<'a, T> {
+    Box::pin(async { Err(SinkError::Misconfigured("this database has no parallel keys".into())) })
 }
 
 fn no_database<'a, T>() -> Pending<'a, T> {

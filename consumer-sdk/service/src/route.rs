@@ -96,6 +96,7 @@ pub trait Route<X>: Send + Sync + 'static {
 }
 
 /// A record on its way to the database.
+#[derive(Clone)]
 pub(crate) enum Item {
     Accepted(Entry),
     Settled { record: Arc<Delivery>, fate: Fate },

@@ -3,6 +3,7 @@
 mod advice;
 pub(crate) mod exposure;
 pub(crate) mod identity;
+pub(crate) mod keys;
 pub(crate) mod letter_topic;
 pub(crate) mod local;
 mod missing;

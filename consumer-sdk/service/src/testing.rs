@@ -6,6 +6,7 @@ mod faults;
 mod message;
 mod published;
 mod report;
+mod rounds;
 
 use std::sync::Arc;
 
@@ -27,6 +28,9 @@ use crate::home::{Home, Transaction, placeholder};
 ///
 /// Only the revoked owner commits. A handler that keeps state or writes outside its transaction therefore produces a wrong
 /// result, which [`Drill::expect`] detects. The drill leaves its rows in the database.
+///
+/// With parallel keys, consecutive records of different keys commit in overlapping transactions, so a handler that reads a
+/// shared row without locking it also produces a wrong result.
 #[derive(Clone)]
 #[must_use = "a drill does nothing until it is run"]
 pub struct Drill {
@@ -133,8 +137,11 @@ impl Drill {
         let worker = Box::pin(plan.into_worker()).await.map_err(blame_url)?;
         let published = Published::from_now(&worker).await?;
         let mut stage = Stage::open(&worker, &observer).await?;
-        for (offset, input) in (0..).zip(self.inputs) {
-            if !Box::pin(stage.play(&input.into_record(offset)?)).await {
+        let records = (0..).zip(self.inputs).map(|(offset, input)| input.into_record(offset));
+        let parallel_count =
+            |record: &Record| worker.topic(&record.topic).map_or(1, |topic| topic.parallel_count());
+        for round in rounds::divide(records.collect::<Result<_>>()?, parallel_count) {
+            if !Box::pin(stage.play(&round)).await {
                 break;
             }
         }

@@ -95,6 +95,11 @@ impl Turns {
         self.limits.push((limit, permits));
     }
 
+    /// Leaves `topic` only the limits of its listener, because its keys run in parallel.
+    pub(crate) fn exempt(&self, topic: &TopicName) {
+        self.by_topic.lock().insert(topic.clone(), self.of_listeners(topic));
+    }
+
     /// Waits until a partition of `topic` has its turn.
     pub(crate) async fn take(&self, topic: &TopicName, kind: TurnKind) -> Arc<Permits> {
         let mut limits = Vec::new();
@@ -130,14 +135,18 @@ impl Turns {
 
     /// All partitions take the limits in this order, so none waits for another in a circle.
     fn select(&self, topic: &TopicName) -> Vec<Arc<Semaphore>> {
-        let selected = self.limits.iter().filter(|(limit, _)| (limit.selects)(topic));
-        let mut limits = Vec::from_iter(selected.map(|(_, permits)| Arc::clone(permits)));
+        let mut limits = self.of_listeners(topic);
         if limits.is_empty() {
             limits.extend(self.service.clone());
         }
 
         limits.extend(self.process.clone());
         limits
+    }
+
+    fn of_listeners(&self, topic: &TopicName) -> Vec<Arc<Semaphore>> {
+        let selected = self.limits.iter().filter(|(limit, _)| (limit.selects)(topic));
+        selected.map(|(_, permits)| Arc::clone(permits)).collect()
     }
 }
 

@@ -2,10 +2,11 @@
 
 pub(crate) mod backlog;
 mod batch;
-mod before;
 mod blame;
 mod commit;
+mod context;
 mod due;
+mod failure;
 pub(crate) mod fetch;
 mod first_due;
 pub(crate) mod letters;
@@ -14,41 +15,43 @@ mod locks;
 mod monitor;
 pub(crate) mod new_types;
 pub(crate) mod orphans;
-mod permits;
 mod replays;
+pub(crate) mod schedule;
 mod skips;
 mod store;
 mod timing;
 pub(crate) mod unserved;
 mod watchdog;
-mod window;
 mod work;
 
 use std::collections::HashMap;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::OptionFuture;
+use futures::future::{BoxFuture, OptionFuture, Shared};
 use parking_lot::Mutex;
 use tenure_sdk::consumer::Input;
+use tenure_sdk::finished::StoredMarkers;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::model::{GroupId, NextOffset, Partition, TopicName};
+use tenure_sdk::model::{Epoch, GroupId, NextOffset, Partition, TopicName};
 use tenure_sdk::report::Reporter;
 use tenure_sdk::sink::poll::Poll;
-use tenure_sdk::sink::{BoxError, CallLimits, SinkError, causes};
+use tenure_sdk::sink::{BoxError, CallLimits, SinkError};
 use tenure_sdk::source::Record;
-use tenure_sdk::{HandlerError, Limits, Owned};
+use tenure_sdk::{Limits, Owned};
 use tenure_stored::{Change, Tables};
 use tokio::time::{Instant, timeout};
 
 use self::batch::{Cutter, Need};
-use self::before::Ending;
+pub(crate) use self::context::Context;
 use self::loans::Loans;
 use self::monitor::Monitor;
 use self::new_types::NewTypes;
-use self::permits::Permits;
 use self::replays::LastLetters;
+use self::schedule::feed::Listed;
+use self::schedule::slots::Slots;
 use self::timing::Timed;
 use crate::calls::Calls;
 use crate::gauge::Gauge;
@@ -56,15 +59,18 @@ use crate::home::Work;
 use crate::home::{Home, Transaction, Writer};
 use crate::letter_topic::LetterTopic;
 use crate::outbox::Outbox;
-use crate::route::delivery::{Delivery, Origin};
-use crate::route::rejection::{self, Fate};
-use crate::route::table::Routes;
-use crate::route::{Entry, Item, Route};
+use crate::route::delivery::Delivery;
+use crate::route::table::{Routes, check_same_parallel_keys};
+use crate::route::{Entry, Route};
 use crate::run::Run;
 use crate::settings::Settings;
 use crate::stored::deferred::Deferred;
+use crate::stored::records::DeferredRecord;
 use crate::turns::{Admission, CallLimit, Turn, TurnKind, Turns};
 use crate::unfenced::UnfencedAttempts;
+
+/// Completes when the partition is revoked or lost.
+pub(crate) type Ending<'a> = Shared<BoxFuture<'a, ()>>;
 
 /// How long after a batch, and how often from then on, an idle partition checks whether it has passed a marker.
 const GAP_CHECKS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
@@ -97,9 +103,19 @@ pub(crate) struct Worker<X: Transaction> {
     /// 0 if the service has no place for dead letters.
     pub(crate) dead_letters_in_a_row: u32,
     cutters: Mutex<HashMap<Partition, Cutter>>,
+    /// The last record of each partition that was deferred without a database.
+    paused: Mutex<HashMap<Partition, Paused>>,
     last_letters: LastLetters,
     /// The partitions that hold a batch.
     pub(crate) busy: Gauge,
+}
+
+/// A record whose attempts outlast the restart of its partition.
+#[derive(Clone, Copy)]
+struct Paused {
+    epoch: Epoch,
+    offset: NextOffset,
+    count: u32,
 }
 
 pub(crate) struct Subscription<X> {
@@ -110,7 +126,9 @@ pub(crate) struct Subscription<X> {
     /// Otherwise, the most messages that share a transaction.
     shared_records: Mutex<usize>,
     /// Bounds the `before` step, if there is one.
-    permits: Option<Permits>,
+    steps: Option<Slots>,
+    /// Bounds the calls, if keys run in parallel.
+    calls: Option<Slots>,
 }
 
 impl<X: Transaction> Subscription<X> {
@@ -133,29 +151,34 @@ impl<X: Transaction> Subscription<X> {
         }
     }
 
-    /// Counts a partition among those that compete for the `before` step, until the result is dropped.
-    pub(crate) fn count_partition(&self) -> impl Send + '_ {
-        self.permits.as_ref().map(|permits| permits.partitions.enter())
+    /// How many records of different keys may be in a handler at once.
+    pub(crate) fn parallel_count(&self) -> usize {
+        self.calls.as_ref().map_or(1, |slots| slots.count)
+    }
+
+    /// Whether the records of a partition overlap, so that they need a window.
+    pub(crate) const fn is_scheduled(&self) -> bool {
+        self.steps.is_some() || self.calls.is_some()
     }
 }
 
-/// One partition under one grant.
+/// One partition under one grant, with the right to move its offset.
 pub(crate) struct Owner<'a, X: Transaction> {
-    pub(crate) worker: &'a Worker<X>,
-    pub(crate) topic: Arc<Subscription<X>>,
-    pub(crate) grant: &'a Grant,
+    context: Arc<Context<'a, X>>,
     pub(crate) writer: &'a mut Writer<X>,
     pub(crate) committed: NextOffset,
-    /// Records up to this offset may be stored from an earlier pass, as a dead letter or deferred.
-    pub(crate) last_letter: Option<NextOffset>,
     /// Whether its records stay out of the polls of its topic, because one of them may fail.
     is_alone: bool,
     /// The most records in its next run without a database.
     run_max: usize,
-    pub(crate) loans: Loans,
-    pub(crate) new_types: NewTypes,
-    /// Whether no other partition can need the permits of its `before` step.
-    pub(crate) is_only_partition: bool,
+}
+
+impl<'a, X: Transaction> Deref for Owner<'a, X> {
+    type Target = Context<'a, X>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.context
+    }
 }
 
 impl<X: Transaction> Worker<X> {
@@ -172,7 +195,7 @@ impl<X: Transaction> Worker<X> {
             tables,
             letter_topic: None,
             outbox: Arc::new(Outbox::new(&settings.group, Vec::new())),
-            // Without a database nothing counts the attempts.
+            // Without a database or a letter topic, the last attempt could make no letter.
             attempts_max: if abilities.stores_records { settings.attempts_max } else { u32::MAX },
             unfenced: Arc::new(UnfencedAttempts::new(&settings.group, &monitor.reporter)),
             monitor,
@@ -190,6 +213,7 @@ impl<X: Transaction> Worker<X> {
                 0
             },
             cutters: Mutex::default(),
+            paused: Mutex::default(),
             last_letters: LastLetters::default(),
             busy: Gauge::default(),
         }
@@ -212,6 +236,7 @@ impl<X: Transaction> Worker<X> {
     pub(crate) fn send_letters_to(&mut self, topic: LetterTopic, settings: &Settings) {
         self.letter_topic = Some(Arc::new(topic));
         self.dead_letters_in_a_row = settings.dead_letters_in_a_row;
+        self.attempts_max = settings.attempts_max;
     }
 
     /// Whether a rejected record can become a dead letter, in the database or in a topic.
@@ -312,19 +337,35 @@ impl<X: Transaction> Worker<X> {
         let selected = self.routes.select(name);
         anyhow::ensure!(!selected.is_empty(), "topic {name} has no handler");
 
+        // Two patterns may overlap in a topic that the startup could not know.
+        let handlers = self.routes.handlers(&selected);
+        check_same_parallel_keys(name.as_str(), handlers.iter())?;
+        if handlers[0].parallel_keys().is_some() {
+            self.turns.exempt(name);
+        }
+
         let mut subscriptions = self.subscriptions.lock();
         Ok(Arc::clone(subscriptions.entry(selected).or_insert_with_key(|selected| {
             let timing = Arc::clone(&self.monitor.timing);
             let route = Arc::new(Timed { route: self.routes.combine(selected), timing });
-            let handlers = self.routes.handlers(selected);
 
             // Without a rollback, the batch handlers of a topic that has several get one message at a time.
             let waits_for_batches = route.takes_batches()
                 || (X::Home::ABILITIES.rolls_back
                     && handlers.iter().any(|one| one.takes_batches()));
-            let permits = route.concurrency().map(Permits::new);
+            let steps = route.concurrency().map(Slots::of_steps);
+            let calls = route
+                .parallel_keys()
+                .map(|count| Slots::of_calls(count.min(self.home.calls_max())));
             let shared_records = Mutex::new(batch::FIRST_SHARED_RECORDS);
-            Arc::new(Subscription { route, handlers, waits_for_batches, shared_records, permits })
+            Arc::new(Subscription {
+                route,
+                handlers,
+                waits_for_batches,
+                shared_records,
+                steps,
+                calls,
+            })
         })))
     }
 
@@ -336,26 +377,36 @@ impl<X: Transaction> Worker<X> {
         let grant = owned.grant().clone();
         let committed = owned.resume();
         let (mut input, mut writer) = owned.split();
-        let mut owner = Owner::new(&self, &grant, &mut writer, committed)?;
-        owner.last_letter = self.last_letter(&grant).await?;
-        owner.loans = Loans::new(input.terms(), &grant.topic);
-        owner.new_types =
-            NewTypes::new(&input, self.routes.types_of(&grant.topic), self.keeps_letters());
-        self.monitor.timing.begin(&grant, !owner.loans.terms.loans.is_empty());
+        let mut context = Context::new(&self, &grant)?;
+        context.last_letter = self.last_letter(&grant).await?;
+        context.loans = Loans::new(input.terms(), &grant.topic);
+        context.new_types =
+            NewTypes::new(&input, self.routes.types_of(&grant.topic), self.keeps_letters()).into();
+        self.monitor.timing.begin(&grant, !context.loans.terms.loans.is_empty());
 
-        let topic = Arc::clone(&owner.topic);
-        let _counted = topic.count_partition();
-        match self.consume(&mut owner, &mut input).await {
-            Ok(()) => Ok(()),
-            Err(error) => owner.new_types.wait_after(error, &mut input).await,
-        }
+        let mut owner = Owner::new(context, &mut writer, committed);
+        let Err(error) = self.consume(&mut owner, &mut input).await else { return Ok(()) };
+        let mut new_types = std::mem::take(&mut *owner.new_types.lock());
+        new_types.wait_after(error, &mut input).await
     }
 
     /// Takes turns between the records of the topic and the due ones, until the partition ends.
     async fn consume(&self, owner: &mut Owner<'_, X>, input: &mut Input) -> Result<(), BoxError> {
         let ending = input.end_signal().boxed().shared();
-        let mut idle_max = GAP_CHECKS[0];
         let due = self.deferred.as_ref().map(|deferred| deferred.watch(owner.grant));
+
+        let markers = owner.read_markers().await?;
+        if owner.topic.calls.is_some() {
+            input.stop_tracking();
+        }
+        if owner.topic.is_scheduled() || !markers.rows.is_empty() {
+            owner.schedule(input, Vec::new(), markers, due.as_deref(), &ending).boxed().await?;
+        }
+        if owner.topic.is_scheduled() || input.ending().is_some() {
+            return Ok(());
+        }
+
+        let mut idle_max = GAP_CHECKS[0];
         let mut turn_records = due::FIRST_TURN_RECORDS;
 
         // A crash rolls back its batch, so only a batch of one record shows the cause.
@@ -382,7 +433,6 @@ impl<X: Transaction> Worker<X> {
                     Some(()) = OptionFuture::from(due.as_ref().map(|due| due.notified())), if !is_on_trial => None,
                 }
             };
-            owner.is_only_partition = owner.topic.permits.is_some() && input.is_only_partition();
             let Some(ready) = ready else {
                 if input.ending().is_some() {
                     return Ok(());
@@ -426,26 +476,19 @@ impl<X: Transaction> Worker<X> {
 }
 
 impl<'a, X: Transaction> Owner<'a, X> {
-    /// The owner of a partition that is at `committed`, and has no loans and no stored records.
+    /// The owner of a partition that is at `committed`.
     pub(crate) fn new(
-        worker: &'a Worker<X>,
-        grant: &'a Grant,
+        context: Context<'a, X>,
         writer: &'a mut Writer<X>,
         committed: NextOffset,
-    ) -> anyhow::Result<Self> {
-        Ok(Self {
-            worker,
-            topic: worker.topic(&grant.topic)?,
-            grant,
-            writer,
-            committed,
-            last_letter: None,
-            is_alone: true,
-            run_max: usize::MAX,
-            loans: Loans::default(),
-            new_types: NewTypes::default(),
-            is_only_partition: true,
-        })
+    ) -> Self {
+        Self { context: Arc::new(context), writer, committed, is_alone: true, run_max: usize::MAX }
+    }
+
+    /// Reads what earlier owners have finished beyond the offset.
+    pub(crate) async fn read_markers(&mut self) -> Result<StoredMarkers, SinkError> {
+        let Context { worker, grant, topic, .. } = &*self.context;
+        worker.home.read_markers(self.writer, grant, topic.calls.is_some()).await
     }
 
     /// Commits `records`, or those that precede a failure or were finished when the partition ended.
@@ -456,13 +499,34 @@ impl<'a, X: Transaction> Owner<'a, X> {
         turn: Option<Turn>,
         ending: &Ending<'_>,
     ) -> Result<(), BoxError> {
-        let grant = Arc::new(self.grant.clone());
-        let attempts_max = self.worker.attempts_max;
-        let deliver = |record: Record| {
-            let is_trial = self.loans.terms.trial_of(record.offset).is_some();
-            Delivery::with_trial(record, &grant, Origin::Topic, attempts_max, is_trial)
-        };
-        self.deliver(records.into_iter().map(deliver).collect(), next, turn, ending).await
+        if self.topic.is_scheduled() {
+            return self.schedule_once(records, Vec::new(), ending).await;
+        }
+        self.deliver(self.deliveries(records.into_iter()), next, turn, ending).await
+    }
+
+    /// The same for deferred records.
+    pub(crate) async fn process_stored(
+        &mut self,
+        records: Vec<DeferredRecord>,
+        ending: &Ending<'_>,
+    ) -> Result<(), BoxError> {
+        let records = self.stored_deliveries(records);
+        if self.topic.is_scheduled() {
+            return self.schedule_once(Vec::new(), records, ending).await;
+        }
+        self.deliver(records, self.committed, None, ending).await
+    }
+
+    async fn schedule_once(
+        &mut self,
+        records: Vec<Record>,
+        stored: Vec<Arc<Delivery>>,
+        ending: &Ending<'_>,
+    ) -> Result<(), BoxError> {
+        let markers = self.read_markers().await?;
+        let mut feed = Listed { records, position: self.committed };
+        self.schedule(&mut feed, stored, markers, None, ending).boxed().await
     }
 
     async fn deliver(
@@ -472,93 +536,16 @@ impl<'a, X: Transaction> Owner<'a, X> {
         turn: Option<Turn>,
         ending: &Ending<'_>,
     ) -> Result<(), BoxError> {
-        let _step = self.worker.monitor.prepare(self.grant, records.len());
-        let decode = async {
-            let kind = if self.topic.shares() { TurnKind::Shared } else { TurnKind::Own };
-            let turn = match turn {
-                Some(turn) => turn,
-                None => self.wait_for_turn(kind).await,
-            };
-
-            let alone = turn.lock_user_code().await;
-            let decoded = self.decode(records).await;
-            drop(alone);
-            (turn, decoded)
-        };
         let (turn, (mut items, undecoded)) = tokio::select! {
             biased;
-            decoded = decode => decoded,
+            decoded = self.context.decode_in_turn(records, turn) => decoded,
             () = ending.clone() => return Ok(()),
         };
 
-        let batch_end = undecoded.is_none().then_some(next);
-        match &Arc::clone(&self.topic).permits {
-            _ if ending.peek().is_some() => {}
-            Some(permits) => {
-                drop(turn);
-                Box::pin(self.step_and_commit(permits, &mut items, batch_end, ending)).await?
-            }
-            None => self.commit(&mut items, batch_end, Some(turn), ending).await.map(drop)?,
+        if ending.peek().is_none() {
+            self.commit(&mut items, undecoded.is_none().then_some(next), Some(turn), ending)
+                .await?;
         }
         undecoded.map_or(Ok(()), Err)
-    }
-
-    /// Decodes up to the first record that the partition cannot pass.
-    async fn decode(&mut self, records: Vec<Arc<Delivery>>) -> (Vec<Item>, Option<BoxError>) {
-        let mut items = Vec::with_capacity(records.len());
-
-        while items.len() < records.len() {
-            let rest = &records[items.len()..];
-            for (decoded, record) in self.topic.route.decode(rest).await.into_iter().zip(rest) {
-                let record = Arc::clone(record);
-                let mut item = match decoded {
-                    Ok(value) => Item::Accepted(Entry { record, value, before: None }),
-                    Err(error) => match self.fate_of_undecoded(&record, &error) {
-                        Some(fate) => match self.loans.permit(&record, &fate) {
-                            Ok(()) => Item::Settled { fate: self.keeping(fate, &record), record },
-                            Err(objection) => return (items, Some(objection.into())),
-                        },
-                        None => return (items, Some(decoder_failure(&record, &error))),
-                    },
-                };
-
-                if let Err(awaited) = self.new_types.protect(&mut item) {
-                    return (items, Some(awaited.into()));
-                }
-                items.push(item);
-            }
-        }
-        (items, None)
-    }
-
-    fn fate_of_undecoded(&self, record: &Delivery, error: &BoxError) -> Option<Fate> {
-        self.loans
-            .keep_deferred(record, error)
-            .or_else(|| Fate::of(error, &self.worker.home, record))
-    }
-
-    /// Makes a letter of a near miss, if one can be stored.
-    fn keeping(&self, fate: Fate, record: &Record) -> Fate {
-        if let Fate::Unselected(unselected) = &fate
-            && unselected.is_near_miss()
-            && self.worker.keeps_letters()
-        {
-            return Fate::NearMiss(unselected.reason(record));
-        }
-        fate
-    }
-}
-
-fn decoder_failure(record: &Record, error: &BoxError) -> BoxError {
-    let offset = record.offset;
-    let text = rejection::describe(&**error);
-    let advice = "if the record is invalid, reject it in the decoder";
-    let cause = format!("the decoder failed at offset {offset}: {text}; {advice}");
-
-    match causes(&**error).find_map(|link| link.downcast_ref()) {
-        Some(HandlerError::PauseFor { length, .. }) => {
-            HandlerError::pause_for(*length, cause).into()
-        }
-        Some(HandlerError::FailedAt { .. }) | None => HandlerError::failed_at(record, cause).into(),
     }
 }

@@ -35,6 +35,7 @@ impl Scope {
         let checkpointed = committed.filter(|_| !log.is_stored_at_home);
         let mut status = Status::new(committed, fault);
         status.leader_epoch = checkpointed.and_then(|next| log.leader_epoch(next));
+        status.window = self.control.window.lock().state.clone().map(Box::new);
         status
     }
 

@@ -2,10 +2,12 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use tenure_model::NextOffset;
 use tokio::sync::watch;
 
-use crate::partition::End;
+use crate::partition::{End, Fault};
+use crate::report::WindowState;
 
 /// Shared by the run loop, the driver of one grant and its [`Input`](super::Input).
 #[derive(Debug, Default)]
@@ -20,6 +22,17 @@ pub(crate) struct Control {
     holds_records: AtomicBool,
     /// The handler loads state, and has taken no record since.
     is_loading: AtomicBool,
+    pub(super) window: Mutex<WindowReport>,
+}
+
+/// What a handler reports that keeps records of several batches, and retries them itself.
+#[derive(Debug, Default)]
+pub(super) struct WindowReport {
+    pub(super) state: Option<WindowState>,
+    /// Set while the oldest unfinished record fails.
+    pub(super) fault: Option<Fault>,
+    /// The failures of such records under this grant.
+    pub(super) failure_count: u32,
 }
 
 impl Control {
@@ -71,13 +84,24 @@ impl Control {
         NextOffset::new(self.position.load(Ordering::Relaxed)).unwrap_or(NextOffset::ZERO)
     }
 
+    /// The position that operators see: no record before it is unfinished.
+    pub(crate) fn reported_position(&self) -> NextOffset {
+        self.window.lock().state.as_ref().map_or_else(|| self.position(), |window| window.offset)
+    }
+
+    /// How many offsets beyond that are finished.
+    pub(crate) fn finished_count(&self) -> u64 {
+        self.window.lock().state.as_ref().map_or(0, |window| window.finished_count)
+    }
+
     pub(crate) fn set_position(&self, next: NextOffset) {
         self.position.store(next.get(), Ordering::Relaxed);
     }
 
-    /// Whether `offset` has moved since this was last asked.
+    /// Whether `offset` has moved, or a record beyond it has finished, since this was last asked.
     pub(crate) fn take_moved(&self, offset: NextOffset) -> bool {
-        self.seen_position.swap(offset.get(), Ordering::Relaxed) != offset.get()
+        let progress = offset.get() + self.finished_count();
+        self.seen_position.swap(progress, Ordering::Relaxed) != progress
     }
 
     pub(crate) fn set_holds_records(&self, holds: bool) {
@@ -85,7 +109,9 @@ impl Control {
     }
 
     pub(crate) fn holds_records(&self) -> bool {
+        let window = self.window.lock();
         self.holds_records.load(Ordering::Relaxed)
+            || window.state.as_ref().is_some_and(|window| window.unfinished_count > 0)
     }
 
     pub(crate) fn set_loading(&self, is_loading: bool) {

@@ -185,7 +185,10 @@ impl Driver {
         }
 
         let trouble = scope.running.parts.source.trouble();
-        trouble.map(|trouble| FaultKind::Source.with(trouble)).or_else(|| self.home_fault.clone())
+        let fault = trouble.map(|trouble| FaultKind::Source.with(trouble));
+        fault
+            .or_else(|| self.home_fault.clone())
+            .or_else(|| scope.control.window.lock().fault.clone())
     }
 
     fn report_status(&mut self) {
@@ -198,7 +201,8 @@ impl Driver {
         let fault = running.or_else(|| self.machine.fault().cloned());
         let mut status = self.scope.status(committed, fault);
         status.hindrance = self.scope.running.parts.source.hindrance(self.scope.grant.partition);
-        status.failed_runs = self.machine.failed_runs();
+        let window_failures = self.scope.control.window.lock().failure_count;
+        status.failed_runs = self.machine.failed_runs().saturating_add(window_failures);
         status.awaited_type.clone_from(&self.scope.awaited_type.lock());
         self.send_status(status);
     }
@@ -222,8 +226,9 @@ impl Driver {
             scope.mirror(committed);
         }
 
-        // A handler that holds records notices lost commits when it writes.
-        let is_needed = committed.is_none() || !scope.control.holds_records();
+        // A handler that holds records notices lost commits when it writes, but those of a window may be paused.
+        let has_window = scope.control.window.lock().state.is_some();
+        let is_needed = committed.is_none() || has_window || !scope.control.holds_records();
         let is_due = self.home_seen_at.elapsed() >= scope.home_check_interval();
         if is_needed && is_due && self.home_check.is_none() && scope.grant.lease.is_live() {
             self.home_check = Some(Box::pin(Arc::clone(scope).check_home()));
@@ -502,7 +507,7 @@ impl Driver {
 
 impl Scope {
     fn tell_progress(&self, end_offset: Option<NextOffset>, is_idle: bool) {
-        let (position, is_loading) = (self.control.position(), self.control.is_loading());
+        let (position, is_loading) = (self.control.reported_position(), self.control.is_loading());
         let goes_on =
             self.control.take_moved(self.committed().unwrap_or(position)) || is_idle || is_loading;
         self.running.parts.grants.note_progress(&self.grant, goes_on, end_offset);

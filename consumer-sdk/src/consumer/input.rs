@@ -72,6 +72,8 @@ pub struct Input {
     pub(super) skipped: BTreeSet<NextOffset>,
     pub(super) ramp: Ramp,
     pub(super) follows_lost_owners: bool,
+    /// Whether an operator has just set the offset.
+    pub(super) follows_reset: bool,
     pub(super) journal: Arc<Journal>,
     pub(super) tracker: Option<Arc<Tracker>>,
     /// Nothing before it is delivered: a stream that was opened early may still hold some.
@@ -112,10 +114,14 @@ impl Input {
     /// it also waits while [`UNDONE_RECORDS_MAX`](crate::offsets::UNDONE_RECORDS_MAX) delivered records are not marked
     /// as done.
     pub async fn next_batch(&mut self, limits: &Limits) -> Option<Batch> {
+        self.journal.more_requested();
+        self.next_within(|input| input.limits_here(limits)).await
+    }
+
+    pub(super) async fn next_within(&mut self, limits: impl Fn(&Self) -> Limits) -> Option<Batch> {
         let (control, journal) = (Arc::clone(&self.scope.control), Arc::clone(&self.journal));
-        journal.more_requested();
         loop {
-            let limits = self.limits_here(limits);
+            let limits = limits(self);
             tokio::select! {
                 biased;
                 _end = control.ended() => return None,
@@ -279,13 +285,6 @@ impl Input {
     #[must_use]
     pub const fn follows_lost_owners(&self) -> bool {
         self.follows_lost_owners
-    }
-
-    /// Whether the topic has no other partition, and the consumer has no pattern.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_only_partition(&self) -> bool {
-        self.scope.running.topics.is_undivided(&self.scope.grant.topic)
     }
 
     /// The terms of the grant, for a consumer that takes part in second opinions.

@@ -52,7 +52,8 @@ struct Seen {
 impl Seen {
     /// Records between its position and the end of its partition.
     fn lag(&self) -> Option<u64> {
-        Some(self.end_offset?.get().saturating_sub(self.control.position().get()))
+        let done = self.control.reported_position().get() + self.control.finished_count();
+        Some(self.end_offset?.get().saturating_sub(done))
     }
 
     /// How long it has stood still.

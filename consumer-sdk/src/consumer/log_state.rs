@@ -37,6 +37,14 @@ impl LogState {
 /// The source's report that an offset is not in its log.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Mismatch {
-    OutOfRange { wanted: NextOffset },
-    Truncated { divergence: Option<NextOffset> },
+    OutOfRange {
+        wanted: NextOffset,
+    },
+    Truncated {
+        divergence: Option<NextOffset>,
+    },
+    /// Other records have the offsets of those that were finished beyond the committed one.
+    Replaced {
+        at: NextOffset,
+    },
 }

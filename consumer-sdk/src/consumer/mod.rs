@@ -36,6 +36,7 @@ mod succession;
 mod tools;
 mod topics;
 mod truncation;
+mod window;
 
 use std::any::Any;
 use std::fmt;

@@ -59,7 +59,8 @@ impl Scope {
         let is_loading = phase == Phase::Running && self.control.is_loading();
         let phase = if is_loading { Phase::Resuming } else { phase };
         self.running.parts.grants.note(&self.grant, phase, error.as_ref());
-        let (Grant { partition, epoch, .. }, position) = (&self.grant, self.control.position());
+        let (Grant { partition, epoch, .. }, position) =
+            (&self.grant, self.control.reported_position());
         let (partition, epoch) = (*partition, *epoch);
         let act = Act::Phase { partition, epoch, phase, position, error };
         self.running.coordinator.act(act);

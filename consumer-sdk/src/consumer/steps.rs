@@ -239,7 +239,10 @@ impl Scope {
 
     fn owned(self: &Arc<Self>, run: Run, tools: Tools) -> OwnedParts {
         let Run { resume, skipped, is_retry: _, ramp } = run;
-        let Tools { writer, stream, buffer, verified, .. } = tools;
+        let Tools { writer, stream, buffer, verified, reset, .. } = tools;
+        self.control.window.lock().state = None;
+        self.control.window.lock().fault = None;
+
         let input = Records {
             scope: Arc::clone(self),
             stream: stream.expect("the source is opened before the handler runs"),
@@ -249,6 +252,7 @@ impl Scope {
             skipped,
             ramp,
             follows_lost_owners: verified.is_some_and(|verified| verified.follows_lost_owners()),
+            follows_reset: reset.is_some(),
             journal: self.journal(),
             tracker: self.tracker(),
             resume,

@@ -51,8 +51,6 @@ struct State {
     /// Those that were found after the first listing, or were missing at the start.
     appeared: BTreeSet<TopicName>,
     has_listed: bool,
-    /// The topics that have one partition.
-    undivided: BTreeSet<TopicName>,
     /// Matched topics of the group that this process has never seen. `None` until the coordinator has named its topics.
     inherited: Option<BTreeSet<TopicName>>,
     /// When each deletion was confirmed.
@@ -101,11 +99,6 @@ impl Subscription {
     /// Whether this process saw the topic appear. The group knows that too.
     pub(super) fn has_appeared(&self, topic: &TopicName) -> bool {
         self.state.lock().appeared.contains(topic)
-    }
-
-    /// Whether the topic has one partition, and no pattern can add another topic.
-    pub(super) fn is_undivided(&self, topic: &TopicName) -> bool {
-        self.state.lock().undivided.contains(topic)
     }
 
     /// Adds the matching topics of a listing.
@@ -175,10 +168,6 @@ impl Subscription {
 
     /// What the coordinator must know about the `found` topics; `None` if there is nothing to report.
     pub(super) fn report(&self, found: Vec<TopicInfo>) -> Option<Act> {
-        if !self.has_patterns() {
-            let undivided = found.iter().filter(|info| info.partition_count == 1);
-            self.state.lock().undivided = undivided.map(|info| info.topic.clone()).collect();
-        }
         if !self.has_patterns() && self.awaited.topics.is_empty() {
             return (!found.is_empty()).then_some(Act::ReportTopics { topics: found });
         }

@@ -94,6 +94,14 @@ impl Scope {
         match mismatch {
             None => {}
             Some(Mismatch::OutOfRange { wanted }) => self.judge_range(from, wanted).await?,
+            Some(Mismatch::Replaced { at }) => {
+                let error = format!(
+                    "the log of {}/{} was truncated and diverges at offset {at}, below records that are finished: check the \
+                     effects of the lost records, then move the offset to {at} with `tenure offsets reset`",
+                    self.grant.topic, self.grant.partition.index
+                );
+                return Err(StepError::Diverged { error, at: Some(at) });
+            }
             // Only uncommitted records were lost.
             Some(Mismatch::Truncated { divergence: Some(at) }) if from <= at => {}
             Some(Mismatch::Truncated { divergence: Some(at) })

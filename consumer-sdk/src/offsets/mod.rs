@@ -282,6 +282,13 @@ impl OffsetWriter {
         self.tracker.move_to(next);
     }
 
+    /// Commits what a handler has finished whose input is [untracked](crate::consumer::Input::stop_tracking).
+    #[doc(hidden)]
+    pub fn checkpoint(&mut self, checkpoint: &crate::finished::Checkpoint) {
+        self.move_to(checkpoint.next);
+        self.set_metadata(checkpoint.finished.to_metadata()).expect("it has the ranges that fit");
+    }
+
     /// The offset before which all records are done.
     #[must_use]
     pub fn low_water(&self) -> NextOffset {

@@ -135,18 +135,34 @@ impl Budget {
         let of_service = calls().count();
         let of_topic = calls().filter(|call| call.topic == request.topic).count();
 
-        if of_service >= service.handler_count {
-            return None;
-        }
+        self.leaves_enough(service, of_service, of_topic, free).then_some([of_service, of_topic])
+    }
 
-        let leaves_enough = if self.services.len() > 1 {
+    /// How many calls one topic of `service` can have while the pool is otherwise unused.
+    pub(super) fn calls_max(&self, service: u64) -> usize {
+        let total = self.services.values().map(|each| each.handler_count).max().unwrap_or(0);
+        let Some(service) = self.services.get(&service) else { return 0 };
+        (0..total)
+            .take_while(|held| self.leaves_enough(service, *held, *held, total - held))
+            .count()
+    }
+
+    fn leaves_enough(
+        &self,
+        service: &Service,
+        of_service: usize,
+        of_topic: usize,
+        free: usize,
+    ) -> bool {
+        if of_service >= service.handler_count {
+            false
+        } else if self.services.len() > 1 {
             of_service == 0 || (free > 1 && of_topic < free)
         } else {
             service.has_one_topic
                 || of_topic == 0
                 || (free > 1 && of_topic < HELD_PER_FREE.saturating_mul(free))
-        };
-        leaves_enough.then_some([of_service, of_topic])
+        }
     }
 
     fn calls(&self) -> impl Iterator<Item = &Request> {
@@ -187,6 +203,7 @@ mod tests {
             let held =
                 requests.map(|(topic, purpose)| take_all(&mut budget, service, topic, purpose));
             assert_eq!(held, expected);
+            assert_eq!(budget.calls_max(service), expected[0]);
         }
     }
 

@@ -61,8 +61,16 @@ impl Recorder {
         error
     }
 
+    /// Returns `grant` for one of several concurrent calls, whose failures concern neither the others nor the partition.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn separate(grant: &Grant) -> Grant {
+        Grant { lease: grant.lease.with_journal(Arc::default()), ..grant.clone() }
+    }
+
     /// Runs a handler so that [`Recorder::record_in_handler`] records here.
-    pub(crate) fn scope<F: Future>(self, handler: F) -> impl Future<Output = F::Output> {
+    #[doc(hidden)]
+    pub fn scope<F: Future>(self, handler: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(self.journal, handler)
     }
 

@@ -73,6 +73,12 @@ impl Share {
         self.pool.change(|budget| budget.declare_one_topic(self.service));
     }
 
+    /// How many calls one topic can have at once.
+    #[must_use]
+    pub fn calls_max(&self) -> usize {
+        self.pool.budget.lock().calls_max(self.service)
+    }
+
     /// Requests a connection, and waits until it is granted.
     pub async fn claim(&self, topic: Option<TopicName>, purpose: Purpose) -> Claim {
         let number = self.pool.change(|budget| budget.request(self.service, topic, purpose));

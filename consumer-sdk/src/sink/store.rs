@@ -343,17 +343,40 @@ impl<S: WriteAtOnce> FenceWriter<S> {
         next: NextOffset,
     ) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async move {
-            let recorder = self.recorder.clone();
-            recorder.admit(next)?;
-            recorder.record_commit(next, self.write_at_once(data, next).await)
+            let (row, target) = self.before_write(next).await?;
+            let written = self.store.write(&self.grant, &row, data, target).await;
+            self.after_write(row, next, target, written).await
         })
     }
 
-    async fn write_at_once<'a>(
-        &'a mut self,
-        data: S::Data<'a>,
+    /// As [`FenceWriter::write`], for a write that the caller sends. That gets the sequence which the fence must have.
+    /// Returns the new sequence.
+    #[doc(hidden)]
+    pub async fn write_by<F: Future<Output = Result<(), SinkError>>>(
+        &mut self,
         next: NextOffset,
-    ) -> Result<(), SinkError> {
+        write: impl FnOnce(u64) -> F,
+    ) -> Result<u64, SinkError> {
+        let (row, target) = self.before_write(next).await?;
+        let sequence = row.sequence;
+
+        let written = write(sequence).await;
+        self.after_write(row, next, target, written).await.map(|()| sequence + 1)
+    }
+
+    /// Returns the row that the write follows, and its offset.
+    async fn before_write(
+        &mut self,
+        next: NextOffset,
+    ) -> Result<(FenceRow, NextOffset), SinkError> {
+        self.recorder.admit(next)?;
+        match self.admit_write(next).await {
+            Ok(admitted) => Ok(admitted),
+            Err(error) => self.recorder.record_commit(next, Err(error)),
+        }
+    }
+
+    async fn admit_write(&mut self, next: NextOffset) -> Result<(FenceRow, NextOffset), SinkError> {
         if self.standing.role() == Role::Also {
             return Err(SinkError::Misconfigured(
                 "in a secondary sink, a write may be a replay: begin, and skip what is applied"
@@ -369,8 +392,18 @@ impl<S: WriteAtOnce> FenceWriter<S> {
         let row = self.standing.admit(row)?;
         let target = self.standing.target(&row, next)?;
         self.sent(&row, target);
-        let written = self.store.write(&self.grant, &row, data, target).await;
-        self.answered(row, target, written).await
+        Ok((row, target))
+    }
+
+    async fn after_write(
+        &mut self,
+        row: FenceRow,
+        next: NextOffset,
+        target: NextOffset,
+        written: Result<(), SinkError>,
+    ) -> Result<(), SinkError> {
+        let answered = self.answered(row, target, written).await;
+        self.recorder.record_commit(next, answered)
     }
 }
 

@@ -31,6 +31,9 @@ pub(crate) struct SinkSchemaArgs {
     /// Add the tables and functions for publishing. PostgreSQL only.
     #[arg(long)]
     pub(crate) outbox: bool,
+    /// Add the table and functions for handlers with parallel keys. PostgreSQL only.
+    #[arg(long)]
+    pub(crate) parallel_keys: bool,
 }
 
 /// Table name in the constants of the sinks.
@@ -57,7 +60,7 @@ CREATE TABLE IF NOT EXISTS tenure_fence_leader_epoch (
 
 /// Prints the migrations of one sink.
 pub(crate) fn print(args: &SinkSchemaArgs) -> Result<(), Failure> {
-    let SinkSchemaArgs { dialect, table, guard, deferred, outbox } = args;
+    let SinkSchemaArgs { dialect, table, guard, deferred, outbox, parallel_keys } = args;
     let schemas = match dialect {
         SqlDialect::Postgres => 1,
         SqlDialect::Mysql | SqlDialect::Sqlite => 0,
@@ -68,11 +71,11 @@ pub(crate) fn print(args: &SinkSchemaArgs) -> Result<(), Failure> {
             "--table {table:?}: PostgreSQL's sink takes lower case only"
         )));
     }
-    if *dialect != SqlDialect::Postgres && (*deferred || *outbox) {
-        return Err(Failure::usage("--deferred and --outbox are for postgres"));
+    if *dialect != SqlDialect::Postgres && (*deferred || *outbox || *parallel_keys) {
+        return Err(Failure::usage("--deferred, --outbox and --parallel-keys are for postgres"));
     }
     let mut text = match dialect {
-        SqlDialect::Postgres => postgres_tables(table, *outbox),
+        SqlDialect::Postgres => postgres_tables(table, *outbox, *parallel_keys),
         SqlDialect::Mysql => tables(MYSQL, MYSQL_LEADER_EPOCH, table),
         SqlDialect::Sqlite => tables(sqlite::MIGRATE, sqlite::MIGRATE_LEADER_EPOCH, table),
     };
@@ -89,14 +92,15 @@ pub(crate) fn print(args: &SinkSchemaArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn postgres_tables(table: &str, outbox: bool) -> String {
-    let fence = postgres::schema(table);
+fn postgres_tables(table: &str, outbox: bool, parallel_keys: bool) -> String {
+    let (fence, keys) = (postgres::schema(table), postgres::parallel_keys(table));
     let scripts = [
         Some(&*fence),
         Some(tables::DEAD_LETTERS),
         Some(tables::DEFERRED),
         Some(tables::SCHEMA),
         outbox.then_some(tables::OUTBOX),
+        parallel_keys.then_some(&*keys),
     ];
     scripts.into_iter().flatten().map(str::trim_end).collect::<Vec<_>>().join("\n\n")
 }

@@ -104,7 +104,8 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
     {
         let (topic, state) = (topic.into(), self.state.clone());
         let call = Call::PerMessage(Box::new(move |input, tx| handler.call(input, tx, &state)));
-        let sharing = Sharing::new(topic.shares, false, &self.plan.settings);
+        let shares = topic.shares.or(topic.parallel_keys.map(|_| false));
+        let sharing = Sharing::new(shares, false, &self.plan.settings);
         let deadline = Deadline::of(&self.plan.settings);
         self.route(topic.name.clone(), TypedRoute { topic, call, sharing, deadline })
     }
@@ -249,6 +250,7 @@ impl<X: Transaction> Plan<X> {
 
         let home = startup::prepare_home(home, &self.schema, &outbox, &self.settings).await?;
         startup::outbox::install(&home, &outbox, &self.settings).await?;
+        startup::keys::install(&home, routes.parallel_keys_max(), &self.settings).await?;
         Ok(Worker::new(home, routes, &self.settings).publishing(outbox))
     }
 
@@ -263,6 +265,7 @@ impl<X: Transaction> Plan<X> {
         let written = outbox.topics().chain(&self.settings.dead_letter_topic).cloned().collect();
         let routes = Routes::new(&self.routes, written)?;
 
+        startup::keys::check_home::<X::Home>(routes.parallel_keys_max())?;
         startup::outbox::check_home::<X::Home>(&outbox)?;
         startup::letter_topic::validate(&self.settings, X::Home::ABILITIES, &routes.named())?;
         Ok((routes, outbox))

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tenure_sdk::ConsumerBuilder;
+use tenure_sdk::finished::{Checkpoint, Marker, StoredMarkers};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::{NextOffset, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
@@ -21,7 +22,9 @@ use tenure_sink_postgres::{
 
 use crate::dialect::Dialect;
 use crate::home::Work;
-use crate::home::{Ending, Home, Pending, Transaction, apply, placeholder, report_unfenced};
+use crate::home::{
+    Ending, Holder, Home, Pending, Transaction, apply, placeholder, report_unfenced,
+};
 use crate::settings::Settings;
 
 /// Concurrent `CREATE TABLE IF NOT EXISTS` statements can fail.
@@ -60,16 +63,18 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         if let Some(size) = driver.application_pool_size() {
             connections_max = settings.share_of_pool(size);
             driver.limit_connections(connections_max);
-            if settings.has_one_topic {
-                driver.share().declare_one_topic();
-            }
         }
+        driver.statements().declare_marker_reader();
 
         let mut limits = CombinerSettings::default();
         limits.parallel_max = connections_max.div_ceil(2);
 
         let session = driver.statements().session().clone();
-        Self::new(driver, limits, move |tx, works| apply(tx, works, session.restore()))
+        let home = Self::new(driver, limits, move |tx, works| apply(tx, works, session.restore()))?;
+        if settings.has_one_topic {
+            home.share().declare_one_topic();
+        }
+        Ok(home)
     }
 
     fn attach(&self, builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<Self> {
@@ -79,22 +84,48 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
     fn write<'a>(
         &'a self,
         writer: &'a mut FenceWriter<Self>,
-        mut work: Work<X>,
+        work: Work<X>,
         next: NextOffset,
     ) -> Pending<'a, ()> {
-        let record_count = work.entries.len();
-        let ticket = work.ticket.take();
-        let place = work.place.take();
-        let Work { is_own, limits, .. } = work;
+        writer.write(part(work), next)
+    }
 
-        let part = Part::new(work, record_count)
-            .own(is_own)
-            .limited(limits)
-            .with_callbacks(Work::has_callbacks)
-            .on_unfenced(report_unfenced)
-            .followed_by(Work::following)
-            .admitted(ticket, place);
-        writer.write(part, next)
+    fn read_markers<'a>(
+        &'a self,
+        _writer: &'a mut FenceWriter<Self>,
+        grant: &'a Grant,
+        is_parallel: bool,
+    ) -> Pending<'a, StoredMarkers> {
+        Box::pin(Self::read_markers(self, grant, is_parallel))
+    }
+
+    fn write_marked(
+        &self,
+        grant: Grant,
+        mut work: Work<X>,
+        marker: Marker,
+    ) -> Pending<'static, ()> {
+        let home = self.clone();
+        let last = work.take_shared_statements().join("; ");
+        Box::pin(async move { Self::write_marked(&home, &grant, marker, part(work), &last).await })
+    }
+
+    fn checkpoint<'a>(
+        &'a self,
+        writer: &'a mut FenceWriter<Self>,
+        grant: &'a Grant,
+        checkpoint: &'a Checkpoint,
+    ) -> Pending<'a, u64> {
+        Box::pin(Self::checkpoint(self, writer, grant, checkpoint))
+    }
+
+    fn keys_sql(&self) -> Option<(String, String)> {
+        let statements = self.driver().statements();
+        Some((statements.select_keys_installed(), statements.install_keys()))
+    }
+
+    fn calls_max(&self) -> usize {
+        self.share().calls_max()
     }
 
     fn take_ticket<'a>(
@@ -126,19 +157,19 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         Some((table.clone(), sql::schema(table)))
     }
 
-    fn select_holder_at_work(&self, grant: &Grant) -> Option<String> {
-        Some(self.driver().statements().select_holder_at_work(grant))
+    fn select_holder_at_work(&self, holder: Holder<'_>) -> Option<String> {
+        Some(self.driver().statements().select_holder_at_work(holder))
     }
 
-    fn end_session(&self, grant: &Grant) -> Pending<'static, ()> {
+    fn end_session(&self, Holder { grant, marker }: Holder<'_>) -> Pending<'static, ()> {
         let home = self.clone();
         let grant = grant.clone();
-        Box::pin(async move { Self::end_session(&home, &grant).await })
+        Box::pin(async move { Self::end_session(&home, Holder { grant: &grant, marker }).await })
     }
 
-    fn cancel_abandoned<'a>(&'a self, grant: &'a Grant) -> Pending<'a, ()> {
+    fn cancel_abandoned<'a>(&'a self, holder: Holder<'a>) -> Pending<'a, ()> {
         Box::pin(async move {
-            self.query(&self.driver().statements().cancel_abandoned(grant)).await.map(drop)
+            self.query(&self.driver().statements().cancel_abandoned(holder)).await.map(drop)
         })
     }
 
@@ -192,4 +223,19 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
     fn execute_in<'a>(transaction: &'a mut X, statement: &'a str) -> Pending<'a, ()> {
         Box::pin(D::execute_in(transaction, statement))
     }
+}
+
+fn part<X: Transaction>(mut work: Work<X>) -> Part<Work<X>> {
+    let record_count = work.entries.len();
+    let ticket = work.ticket.take();
+    let place = work.place.take();
+    let Work { is_own, limits, .. } = work;
+
+    Part::new(work, record_count)
+        .own(is_own)
+        .limited(limits)
+        .with_callbacks(Work::has_callbacks)
+        .on_unfenced(report_unfenced)
+        .followed_by(Work::following)
+        .admitted(ticket, place)
 }

@@ -4,6 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_sdk::finished::{Checkpoint, Marker, StoredMarkers};
+use tenure_sdk::grant::Grant;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::poll::{Job, Joined, SharedFailure};
@@ -77,6 +79,39 @@ impl Home for NoTx {
             writer.done_before(run.first_uncalled().unwrap_or(next));
             Ok(())
         })
+    }
+
+    /// A handler without parallel keys only repeats what is finished, which saves each acquire a call to the coordinator.
+    fn read_markers<'a>(
+        &'a self,
+        writer: &'a mut OffsetWriter,
+        _grant: &'a Grant,
+        is_parallel: bool,
+    ) -> Pending<'a, StoredMarkers> {
+        Box::pin(async move {
+            let metadata =
+                if is_parallel { writer.committed_metadata().await? } else { Vec::new() };
+            Ok(StoredMarkers::from_metadata(&metadata))
+        })
+    }
+
+    fn write_marked(
+        &self,
+        _grant: Grant,
+        work: Work<Self>,
+        _marker: Marker,
+    ) -> Pending<'static, ()> {
+        Box::pin(call_once(work))
+    }
+
+    fn checkpoint<'a>(
+        &'a self,
+        writer: &'a mut OffsetWriter,
+        _grant: &'a Grant,
+        checkpoint: &'a Checkpoint,
+    ) -> Pending<'a, u64> {
+        writer.checkpoint(checkpoint);
+        Box::pin(std::future::ready(Ok(0)))
     }
 }
 

@@ -19,7 +19,7 @@ use tenure_sink_mysql::{classify, connect_options, sql};
 
 use crate::dialect::Dialect;
 use crate::home::Work;
-use crate::home::{Ending, Home, LockTimeout, Pending, Transaction, write_separately};
+use crate::home::{Ending, Holder, Home, LockTimeout, Pending, Transaction, write_separately};
 use crate::settings::Settings;
 
 /// Only MariaDB runs the comment.
@@ -108,18 +108,18 @@ impl Home for MysqlSink {
         Some((table.clone(), script.replace("tenure_fence", table)))
     }
 
-    fn select_holder_at_work(&self, grant: &Grant) -> Option<String> {
-        Self::select_holder_at_work(self, grant)
+    fn select_holder_at_work(&self, holder: Holder<'_>) -> Option<String> {
+        Self::select_holder_at_work(self, holder.grant)
     }
 
-    fn end_session(&self, grant: &Grant) -> Pending<'static, ()> {
+    fn end_session(&self, holder: Holder<'_>) -> Pending<'static, ()> {
         let sink = self.clone();
-        let grant = grant.clone();
+        let grant = holder.grant.clone();
         Box::pin(async move { Self::end_session(&sink, &grant).await })
     }
 
-    fn cancel_abandoned<'a>(&'a self, grant: &'a Grant) -> Pending<'a, ()> {
-        Box::pin(self.cancel_statement(grant))
+    fn cancel_abandoned<'a>(&'a self, holder: Holder<'a>) -> Pending<'a, ()> {
+        Box::pin(self.cancel_statement(holder.grant))
     }
 
     fn ending<'a>(

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Deref;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -22,8 +22,9 @@ pub struct Delivery {
     /// `None` until a transaction handles the record, and after the commit.
     callbacks: AssertUnwindSafe<Mutex<Option<Callbacks>>>,
     pub(crate) origin: Origin,
-    /// Whether another deferral would exceed the limit of attempts.
-    pub(crate) is_last_attempt: bool,
+    attempts_max: u32,
+    /// The deferrals of a service without a database, which does not store the record.
+    pause_count: AtomicU32,
     is_trial: bool,
     /// Whether the current transaction has passed the record to its handler.
     is_called: AtomicBool,
@@ -74,7 +75,8 @@ impl Delivery {
             grant: AssertUnwindSafe(Arc::clone(grant)),
             callbacks: AssertUnwindSafe(Mutex::default()),
             origin,
-            is_last_attempt: origin.earlier_attempts().saturating_add(1) >= attempts_max,
+            attempts_max,
+            pause_count: AtomicU32::new(0),
             is_trial,
             is_called: AtomicBool::new(false),
             is_unfenced: AtomicBool::new(false),
@@ -101,8 +103,24 @@ impl Delivery {
 
     /// One more than the number of deferrals.
     #[must_use]
-    pub const fn attempt(&self) -> u32 {
-        self.origin.earlier_attempts().saturating_add(1)
+    pub fn attempt(&self) -> u32 {
+        let pause_count = self.pause_count.load(Ordering::Relaxed);
+        self.origin.earlier_attempts().saturating_add(pause_count).saturating_add(1)
+    }
+
+    /// Whether another deferral would exceed the limit of attempts.
+    pub(crate) fn is_last_attempt(&self) -> bool {
+        self.attempt() >= self.attempts_max
+    }
+
+    /// Counts a deferral that stores nothing.
+    pub(crate) fn note_pause(&self) {
+        self.pause_count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts those of an earlier run of the partition.
+    pub(crate) fn set_pause_count(&self, count: u32) {
+        self.pause_count.store(count, Ordering::Relaxed);
     }
 
     /// Drops the callbacks of a transaction that rolled back.

@@ -34,6 +34,9 @@ pub fn reject(reason: impl Into<BoxError>) -> anyhow::Error {
 /// its key overtake it**. The service handles it again after `delay`. The attempt that reaches
 /// [`Settings::attempts_max`](crate::Settings::attempts_max) makes a dead letter instead.
 ///
+/// Without a database nothing is stored, so the record waits in order, as after [`pause`], but its attempts count. If the
+/// service keeps no dead letters, it keeps waiting.
+///
 /// Add a reason for operators with `.context("order 7 has not arrived")`. With [`Duration::ZERO`], the record is due at
 /// once, so compute the time until a deadline with `deadline.duration_since(now).unwrap_or_default()`.
 #[must_use]
@@ -166,7 +169,7 @@ impl Fate {
         Some(match (verdict, record.origin) {
             (Verdict::Decided(Decision::Reject, reason), _) => Self::Letter(reason),
             (Verdict::Decided(Decision::Skip, _), _) => Self::Skipped,
-            (Verdict::Decided(Decision::Defer(_), reason), _) if record.is_last_attempt => {
+            (Verdict::Decided(Decision::Defer(_), reason), _) if record.is_last_attempt() => {
                 Self::Letter(format!("still deferred at attempt {}: {reason}", record.attempt()))
             }
             (Verdict::Decided(Decision::Defer(delay), reason), _) => Self::Deferred(delay, reason),

@@ -129,6 +129,10 @@ impl<X: Send + 'static> Route<X> for Router<X> {
         each.reduce(usize::saturating_add)
     }
 
+    fn parallel_keys(&self) -> Option<usize> {
+        self.branches.first()?.route.parallel_keys()
+    }
+
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
         let (at, entry) = self.unwrap(entry.clone());
         let Branch { route, permits } = &self.branches[at];

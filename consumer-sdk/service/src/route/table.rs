@@ -46,6 +46,7 @@ impl<X: Send + 'static> Routes<X> {
         let handlers = added.iter().map(|(_, route)| Arc::clone(route)).collect();
         let routes = Self { selectors, handlers, outputs };
         routes.check_tombstones()?;
+        routes.check_parallel_keys()?;
         Ok(routes)
     }
 
@@ -65,6 +66,35 @@ impl<X: Send + 'static> Routes<X> {
             );
         }
         Ok(())
+    }
+
+    fn check_parallel_keys(&self) -> Result<()> {
+        let all = || self.selectors.iter().zip(&self.handlers);
+
+        for (selector, handler) in all() {
+            let topic = selector.as_str();
+            let of_topic = all().filter(|(other, _)| other.includes(selector));
+            check_same_parallel_keys(topic, of_topic.map(|(_, other)| other))?;
+
+            let Some(count) = handler.parallel_keys() else { continue };
+            ensure!(count > 0, "topic {topic}: parallel_keys must be at least 1");
+            ensure!(
+                !handler.takes_batches(),
+                "topic {topic}: a batch handler cannot have parallel_keys, because one call has the records of many keys; \
+                 use a handler of single messages"
+            );
+            ensure!(
+                !handler.shares(),
+                "topic {topic}: a handler with parallel_keys cannot share transactions, because each key commits on its own; \
+                 remove share_transactions"
+            );
+        }
+        Ok(())
+    }
+
+    /// The greatest `parallel_keys` of any handler.
+    pub(crate) fn parallel_keys_max(&self) -> Option<usize> {
+        self.handlers.iter().filter_map(|route| route.parallel_keys()).max()
     }
 
     /// The topics that are given by name.
@@ -149,4 +179,17 @@ impl<X: Send + 'static> Routes<X> {
     pub(crate) fn combine(&self, selected: &[usize]) -> Arc<dyn Route<X>> {
         router::combine(self.handlers(selected))
     }
+}
+
+/// Fails unless the handlers of `topic` agree.
+pub(crate) fn check_same_parallel_keys<'a, X: 'static>(
+    topic: &str,
+    handlers: impl Iterator<Item = &'a Arc<dyn Route<X>>>,
+) -> Result<()> {
+    ensure!(
+        BTreeSet::from_iter(handlers.map(|route| route.parallel_keys())).len() <= 1,
+        "topic {topic}: all of its handlers must have the same parallel_keys, because the records of a key stay in order \
+         across them"
+    );
+    Ok(())
 }

@@ -17,7 +17,7 @@ use crate::gauge::Gauge;
 use crate::route::delivery::Delivery;
 use crate::route::sharing::Sharing;
 use crate::route::{Entry, Route, Value};
-use crate::{reject, retry_after};
+use crate::{pause, reject, retry_after};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -37,6 +37,10 @@ pub(super) enum Kind {
     Fails(&'static str),
     HangsBefore,
     HangsInHandler,
+    /// Its handler fails until this long after the start.
+    Down(Duration),
+    /// Its handler pauses for a second until then.
+    Paused(Duration),
 }
 
 impl Kind {
@@ -70,7 +74,9 @@ pub(super) struct Application {
     pub(super) running: Arc<Gauge>,
     pub(super) kinds: Kinds,
     pub(super) concurrency: Option<usize>,
+    pub(super) parallel_keys: Option<usize>,
     pub(super) sharing: Sharing,
+    pub(super) started: Instant,
 }
 
 impl Application {
@@ -97,7 +103,9 @@ impl Application {
             | Kind::DeferredBefore
             | Kind::SlowBefore(_)
             | Kind::FailsBefore { .. }
-            | Kind::HangsBefore => {}
+            | Kind::HangsBefore
+            | Kind::Down(_)
+            | Kind::Paused(_) => {}
         }
         Ok(true)
     }
@@ -114,6 +122,10 @@ impl Route<Tx> for Application {
 
     fn concurrency(&self) -> Option<usize> {
         self.concurrency
+    }
+
+    fn parallel_keys(&self) -> Option<usize> {
+        self.parallel_keys
     }
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
@@ -166,6 +178,14 @@ impl Route<Tx> for Application {
             for entry in entries {
                 // Every database error becomes a rejection, also an outage.
                 valid_if(self.write(tx, &entry.record).await.map_err(reject)?)?;
+
+                let kind = self.kind(&entry.record);
+                if matches!(kind, Kind::Down(until) if self.started.elapsed() < until) {
+                    return Err("the endpoint is down".into());
+                }
+                if matches!(kind, Kind::Paused(until) if self.started.elapsed() < until) {
+                    return Err(pause(Duration::from_secs(1)).into());
+                }
             }
             Ok(())
         })

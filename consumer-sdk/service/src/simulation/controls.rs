@@ -4,7 +4,7 @@
 
 use std::cell::Cell;
 
-use super::{scenarios, turns};
+use super::{keys, scenarios, turns};
 
 thread_local! {
     static REMOVED: Cell<Option<Protection>> = const { Cell::new(None) };
@@ -26,14 +26,24 @@ pub(super) enum Protection {
     OwnTransaction,
     /// Blocked partitions keep to a part of the pool.
     Isolation,
-    /// One partition leaves `before` permits to the others.
-    PermitShare,
     /// After a conflict, processes take turns.
     SerialLock,
     /// The wait for that turn is bounded.
     LockWait,
     /// A process runs one call at a time.
     Turn,
+    /// A record waits for the earlier ones of its key.
+    KeyOrder,
+    /// The database refuses the call of a record that has a marker.
+    Marker,
+    /// A new owner skips the records that have markers.
+    MarkerRead,
+    /// A registration waits for the calls of the previous owner.
+    SharedLock,
+    /// A call checks that the database still has the previous record of its key.
+    Predecessor,
+    /// A checkpoint checks that the database still has each marker that it replaces.
+    CheckpointCount,
 }
 
 impl Protection {
@@ -66,11 +76,24 @@ fn safety_needs_each_protection() {
 }
 
 #[test]
+fn parallel_keys_need_each_protection() {
+    use Protection::{
+        CheckpointCount, Fence, KeyOrder, Marker, MarkerRead, Predecessor, SharedLock,
+    };
+
+    for protection in [Fence, KeyOrder, Marker, MarkerRead, SharedLock] {
+        protection.is_missed_by(keys::each_key_has_its_effects_once_and_in_order_under_all_faults);
+    }
+    for protection in [Predecessor, CheckpointCount] {
+        protection.is_missed_by(keys::failover_that_loses_commits_loses_no_record);
+    }
+}
+
+#[test]
 fn progress_needs_each_protection() {
     Protection::Batching.is_missed_by(scenarios::every_partition_of_a_wide_backlog_gets_a_turn);
     Protection::Grouping.is_missed_by(scenarios::quiet_partitions_share_transactions);
     Protection::Isolation.is_missed_by(scenarios::locked_table_delays_no_other_topic);
-    Protection::PermitShare.is_missed_by(scenarios::hanging_step_delays_no_other_partition);
     Protection::SerialLock.is_missed_by(scenarios::three_processes_keep_up_on_shared_rows);
     Protection::LockWait.is_missed_by(
         scenarios::suspended_holder_of_the_serial_lock_delays_its_topic_briefly_and_no_other,

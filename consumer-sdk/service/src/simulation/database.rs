@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::controls::Protection;
 use super::locks::{Locks, Mode, TransactionId};
+use super::markers::Markers;
 
 /// How long a registration waits before it ends the previous owner's transaction.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -33,10 +34,10 @@ impl From<&'static str> for SqlError {
 
 #[derive(Clone, Default)]
 pub(super) struct Fence {
-    epoch: u64,
+    pub(super) epoch: u64,
     holder: String,
     pub(super) next_offset: Option<u64>,
-    sequence: u64,
+    pub(super) sequence: u64,
 }
 
 /// What a transaction leaves for one record.
@@ -50,6 +51,7 @@ pub(super) struct Effect {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) fences: BTreeMap<String, Fence>,
+    pub(super) markers: Markers,
     /// In the order of their commits.
     pub(super) effects: Vec<(Effect, Instant)>,
     /// How often each SQLSTATE was raised, and other events.
@@ -63,7 +65,7 @@ pub(super) struct State {
 
 pub(super) struct Database {
     pub(super) state: Mutex<State>,
-    locks: Locks,
+    pub(super) locks: Locks,
     rng: Mutex<StdRng>,
 }
 
@@ -83,7 +85,23 @@ impl Database {
             idle_timeout: Duration::MAX,
             fences: BTreeMap::new(),
             effects: Vec::new(),
+            marker_changes: Vec::new(),
+            entered: None,
         }
+    }
+
+    /// Loses every commit of the next `lag`, and then ends all sessions, like a failover to an asynchronous standby.
+    pub(super) async fn fail_over(&self, lag: Duration) {
+        let copy =
+            |state: &State| (state.fences.clone(), state.markers.clone(), state.effects.clone());
+        let standby = copy(&self.state.lock());
+        sleep(lag).await;
+
+        let mut state = self.state.lock();
+        (state.fences, state.markers, state.effects) = standby;
+        let sessions = 1..=state.last_id;
+        state.terminated.extend(sessions.clone());
+        sessions.for_each(|id| self.locks.release_all(id));
     }
 
     pub(super) fn happens(&self, probability: f64) -> bool {
@@ -102,11 +120,15 @@ impl Database {
 /// Rolls back when dropped.
 pub(super) struct Transaction {
     pub(super) database: Arc<Database>,
-    id: TransactionId,
+    pub(super) id: TransactionId,
     statement_timeout: Duration,
-    idle_timeout: Duration,
-    fences: BTreeMap<String, Fence>,
+    pub(super) idle_timeout: Duration,
+    pub(super) fences: BTreeMap<String, Fence>,
     pub(super) effects: Vec<Effect>,
+    /// A marker without a start is deleted.
+    pub(super) marker_changes: Vec<((String, u64), Option<u64>)>,
+    /// The resource and the epoch of a parallel key's call.
+    pub(super) entered: Option<(String, u64)>,
 }
 
 impl Transaction {
@@ -158,8 +180,22 @@ impl Transaction {
             self.database.count("commit");
         }
 
+        if self
+            .entered
+            .as_ref()
+            .is_some_and(|(resource, epoch)| self.fence(resource).unwrap().epoch != *epoch)
+        {
+            self.database.count("late commit");
+        }
+
         let mut state = self.database.state.lock();
         state.fences.append(&mut self.fences);
+        for (key, first) in self.marker_changes.drain(..) {
+            match first {
+                Some(first) => state.markers.insert(key, first),
+                None => state.markers.remove(&key),
+            };
+        }
         state.effects.extend(self.effects.drain(..).map(|effect| (effect, Instant::now())));
         Ok(())
     }
@@ -183,7 +219,9 @@ impl Transaction {
 
     async fn statement(&mut self, text: &str) -> Result<Option<Columns>, SqlError> {
         let quoted: Vec<_> = text.split('\'').skip(1).step_by(2).collect();
-        if let Some(limit) = text.strip_prefix("SET LOCAL statement_timeout = ") {
+        if let Some(row) = self.marker_statement(text, &quoted).await {
+            return row;
+        } else if let Some(limit) = text.strip_prefix("SET LOCAL statement_timeout = ") {
             self.statement_timeout = Duration::from_millis(limit.parse().unwrap());
         } else if let Some(limit) =
             text.strip_prefix("SET LOCAL idle_in_transaction_session_timeout = ")
@@ -239,6 +277,7 @@ impl Transaction {
                 "SELECT WHERE CASE",
                 "RESET",
                 "SET LOCAL ROLE",
+                "SET LOCAL tenure.reads_markers",
                 "SET CONSTRAINTS",
                 "DECLARE",
                 "CLOSE",
@@ -256,7 +295,7 @@ impl Transaction {
     async fn register(&mut self, resource: &str, epoch: u64, holder: &str) -> Result<(), SqlError> {
         let locks = &self.database.locks;
         while locks.acquire(self.id, resource, Mode::Exclusive, PATIENCE).await.is_err() {
-            self.terminate(locks.holder(resource).unwrap());
+            locks.holders(resource).into_iter().for_each(|holder| self.terminate(holder));
         }
 
         let mut fence = self.fence(resource).unwrap_or_default();
@@ -327,7 +366,7 @@ impl Transaction {
         !holders.is_empty() && holders.iter().all(is_active)
     }
 
-    fn fence(&self, resource: &str) -> Option<Fence> {
+    pub(super) fn fence(&self, resource: &str) -> Option<Fence> {
         let committed = || self.database.state.lock().fences.get(resource).cloned();
         self.fences.get(resource).cloned().or_else(committed)
     }
@@ -344,7 +383,7 @@ impl Transaction {
         ])
     }
 
-    fn terminate(&self, id: TransactionId) {
+    pub(super) fn terminate(&self, id: TransactionId) {
         self.database.state.lock().terminated.insert(id);
         self.database.locks.release_all(id);
     }
@@ -361,6 +400,6 @@ impl Drop for Transaction {
     }
 }
 
-fn between<'t>(text: &'t str, start: &str, end: &str) -> &'t str {
+pub(super) fn between<'t>(text: &'t str, start: &str, end: &str) -> &'t str {
     text.split_once(start).unwrap().1.split_once(end).unwrap().0
 }

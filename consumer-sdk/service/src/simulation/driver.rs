@@ -86,6 +86,14 @@ impl Driver for Pool {
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
         let (tx, rows) = self.begin(grant, text).await?;
         tx.open.commit().map_err(SinkError::transient)?;
+
+        if text.contains("tenure_fence_checkpoint(") {
+            self.lose("lost response to a checkpoint")?;
+        }
+        // The fault that has lost a commit's response often lasts.
+        if text.contains("count(*)::text FROM tenure_fence_done") && self.database.happens(0.5) {
+            return Err(SinkError::transient("the outcome is not known"));
+        }
         Ok(rows)
     }
 

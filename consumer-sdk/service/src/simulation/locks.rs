@@ -67,10 +67,6 @@ impl Locks {
         self.released.notify_waiters();
     }
 
-    pub(super) fn holder(&self, name: &str) -> Option<TransactionId> {
-        Some(self.queues.lock().get(name)?.first()?.0)
-    }
-
     pub(super) fn holders(&self, name: &str) -> Vec<TransactionId> {
         let queue = self.queues.lock().get(name).cloned().unwrap_or_default();
         queue.iter().map(|(id, _)| *id).filter(|id| blockers(&queue, *id).is_empty()).collect()

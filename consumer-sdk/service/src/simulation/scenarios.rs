@@ -62,6 +62,7 @@ pub(super) fn backlog(name: &'static str, partition_count: u32, record_count: u6
         interval: Duration::ZERO,
         kinds,
         concurrency: None,
+        parallel_keys: &[],
         key_count: 0,
         shares: true,
         takes_batches: false,
@@ -334,7 +335,7 @@ pub(super) fn slow_handler_on_a_backlog_meets_no_outage() {
 }
 
 #[test]
-pub(super) fn hanging_step_delays_no_other_partition() {
+fn hanging_step_delays_no_other_partition() {
     in_both_modes(async |seed, shares| {
         let kinds =
             |index, offset| if index == 0 && offset > 0 { Kind::HangsBefore } else { Kind::Plain };

@@ -31,17 +31,18 @@ fn twelve_steps_of_50_ms_reach_four_fifths_of_240_records_per_second() {
 }
 
 #[test]
-fn records_before_a_hanging_step_commit_and_few_steps_run_behind_it() {
+fn records_before_a_hanging_step_commit_and_the_steps_behind_it_fill_the_window() {
     in_both_modes(async |seed, shares| {
         let kinds = |_, offset| if offset == 5 { Kind::HangsBefore } else { takes(200) };
-        let world = start(seed, shares, 1, 0.0, vec![with_steps(backlog("a", 1, 400), kinds)]);
+        let world = start(seed, shares, 1, 0.0, vec![with_steps(backlog("a", 1, 1500), kinds)]);
         pass(1).await;
         assert_committed(&world.audit("a"), 5);
 
-        pass(15).await;
-        assert!(world.steps.lock().len() <= 72);
-        pass(15).await;
-        assert_committed(&world.audit("a"), 400);
+        pass(18).await;
+        assert!((900..=1017).contains(&world.steps.lock().len()));
+        pass(20).await;
+        assert_committed(&world.audit("a"), 1500);
+        assert_eq!(world.steps.lock().len(), 1500);
     });
 }
 
@@ -83,6 +84,23 @@ fn steps_of_a_key_keep_their_order_through_failures_deferrals_and_revocations() 
         assert_committed(&world.audit("a"), 400);
         assert_occurred("repeated step", world.steps.lock().len() - 400);
         assert_order_of_keys(&world);
+    });
+}
+
+#[test]
+fn failing_step_neither_stops_nor_repeats_those_of_other_keys() {
+    in_both_modes(async |seed, shares| {
+        let kinds =
+            |_, offset| if offset == 3 { Kind::FailsBefore { times: 8 } } else { takes(20) };
+        let topic = Topic { key_count: KEY_COUNT, ..with_steps(backlog("a", 1, 70), kinds) };
+        let world = start(seed, shares, 1, 0.0, vec![topic]);
+        pass(2).await;
+        assert_committed(&world.audit("a"), 3);
+        assert_eq!(world.steps.lock().iter().filter(|step| !step.fails).count(), 60);
+
+        pass(60).await;
+        assert_committed(&world.audit("a"), 70);
+        assert_eq!(world.steps.lock().len(), 78);
     });
 }
 

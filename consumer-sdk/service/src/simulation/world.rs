@@ -1,6 +1,6 @@
 //! Topics, processes and the audit. It stands in for Kafka, the coordinator and `Consumer`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use super::application::{Application, Kinds, Step};
 use super::controls::Protection;
 use super::database::Database;
 use super::driver::{Pool, Tx};
+use super::markers::ranges;
 use crate::home::{Home, placeholder};
 use crate::homes::combined::Combined;
 use crate::route::Route;
@@ -29,7 +30,8 @@ use crate::route::table::Routes;
 use crate::settings::Settings;
 use crate::turns::Turn;
 use crate::worker::fetch::offer;
-use crate::worker::{Owner, Worker};
+use crate::worker::schedule::feed::Feed;
+use crate::worker::{Context, Owner, Worker};
 
 const RESTART_PAUSE: Duration = Duration::from_millis(200);
 
@@ -43,6 +45,8 @@ pub(super) struct Topic {
     pub(super) interval: Duration,
     pub(super) kinds: Kinds,
     pub(super) concurrency: Option<usize>,
+    /// For each process. The later processes lack the option.
+    pub(super) parallel_keys: &'static [usize],
     /// Records take their keys in turn. With 0, they have none.
     pub(super) key_count: u64,
     pub(super) shares: bool,
@@ -65,12 +69,55 @@ pub(super) struct World {
 }
 
 /// What became of one partition.
-#[derive(Debug)]
 pub(super) struct Progress {
     pub(super) committed: u64,
+    /// The number of records that have their effect, and of the markers that list those beyond the offset.
+    pub(super) finished_count: usize,
+    pub(super) marker_count: usize,
+    /// The time from the arrival of each such record to its commit.
+    pub(super) delays: BTreeMap<u64, Duration>,
     /// The longest time from a record's arrival to its commit, or until now.
     pub(super) delay_max: Duration,
     pub(super) last_error: Option<String>,
+}
+
+impl std::fmt::Debug for Progress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "at {} with a delay of {:?}: {:?}",
+            self.committed, self.delay_max, self.last_error
+        )
+    }
+}
+
+/// What a partition has not read yet.
+struct Log<'a> {
+    world: &'a World,
+    topic: &'a Topic,
+    index: u32,
+    position: u64,
+}
+
+impl Feed for Log<'_> {
+    fn refill(&mut self, limits: Limits) -> BoxFuture<'_, Option<Vec<Record>>> {
+        Box::pin(async move {
+            let Self { world, topic, index, position } = *self;
+            if position == topic.record_count {
+                pending::<()>().await;
+            }
+            sleep_until(world.arrival(topic, index, position)).await;
+
+            let records =
+                Vec::from_iter(world.arrived(topic, index, position).take(limits.records));
+            self.position += records.len() as u64;
+            Some(records)
+        })
+    }
+
+    fn position(&self) -> NextOffset {
+        NextOffset::new(self.position).unwrap()
+    }
 }
 
 impl Clock for World {
@@ -96,10 +143,12 @@ impl World {
         }
 
         let steps = Arc::default();
-        let workers = (0..process_count).map(|_| {
+        let workers = (0..process_count).map(|process| {
             let running = Arc::default();
             let routes = topics.iter().cloned().map(
-                |Topic { name, kinds, concurrency, shares, takes_batches, .. }| {
+                |Topic {
+                     name, kinds, concurrency, parallel_keys, shares, takes_batches, ..
+                 }| {
                     let shares = shares || Protection::OwnTransaction.is_removed();
                     let sharing = Sharing::new(Some(shares), takes_batches, &settings);
                     (
@@ -109,7 +158,9 @@ impl World {
                             running: Arc::clone(&running),
                             kinds,
                             concurrency,
+                            parallel_keys: parallel_keys.get(process).copied(),
                             sharing,
+                            started: Instant::now(),
                         }) as Arc<dyn Route<Tx>>,
                     )
                 },
@@ -214,13 +265,18 @@ impl World {
             Some(committed) => committed,
             None => writer.initialise(NextOffset::ZERO).await?,
         };
-        let mut owner = Owner::new(worker, grant, &mut writer, committed)?;
-        owner.is_only_partition =
-            topic.partition_count == 1 || Protection::PermitShare.is_removed();
-        let subscription = Arc::clone(&owner.topic);
-        let _counted = subscription.count_partition();
-
+        let mut owner = Owner::new(Context::new(worker, grant)?, &mut writer, committed);
         let index = grant.partition.index.get();
+
+        let markers = owner.read_markers().await?;
+        if owner.topic.is_scheduled() || !markers.rows.is_empty() {
+            let mut log = Log { world: self, topic, index, position: committed.get() };
+            owner.schedule(&mut log, Vec::new(), markers, None, ending).await?;
+        }
+        if owner.topic.is_scheduled() {
+            return Ok(());
+        }
+
         let mut has_suspects = self.errors.lock().contains_key(&(topic.name, index));
         while owner.committed.get() < topic.record_count {
             owner.decide_isolation(std::mem::take(&mut has_suspects));
@@ -242,11 +298,7 @@ impl World {
         let index = owner.grant.partition.index.get();
         let first = owner.committed.get();
         let limits = limits_of(owner);
-        let arrived = move || {
-            let has_arrived =
-                move |offset: &u64| self.arrival(topic, index, *offset) <= Instant::now();
-            (first..topic.record_count).take_while(has_arrived).take(limits.records)
-        };
+        let arrived = move || self.arrived(topic, index, first).take(limits.records);
         let next_offer = |known: usize| async move {
             let offset = first + known as u64;
             if offset == topic.record_count || known >= limits.records {
@@ -262,14 +314,26 @@ impl World {
         let turn = owner.first_turn(ready, stream::unfold(count, next_offer)).await;
 
         let count_max = turn.record_count_max().min(limits_of(owner).records);
-        let key = |offset: u64| {
-            Some(offset.checked_rem(topic.key_count)?.to_string().into_bytes().into())
-        };
-        let keyed = |offset| Record { key: key(offset), ..record(topic.name, index, offset) };
-        (arrived().take(count_max).map(keyed).collect(), turn)
+        (arrived().take(count_max).collect(), turn)
     }
 
-    /// Checks that each record before a partition's offset has exactly its effect, in order, and that no other has one.
+    /// The records from `first` on that have arrived.
+    fn arrived(&self, topic: &Topic, index: u32, first: u64) -> impl Iterator<Item = Record> {
+        let has_arrived = move |offset: &u64| self.arrival(topic, index, *offset) <= Instant::now();
+        let key = |offset: u64| {
+            let key = offset
+                .checked_rem(topic.key_count)
+                .filter(|_| !Protection::KeyOrder.is_removed())?;
+            Some(key.to_string().into_bytes().into())
+        };
+
+        let offsets = (first..topic.record_count).take_while(has_arrived);
+        offsets.map(move |offset| Record { key: key(offset), ..record(topic.name, index, offset) })
+    }
+
+    /// Checks that each record before a partition's offset or with a marker has exactly its effect, and that no other has one.
+    ///
+    /// The effects must be in the order of their partition, or with parallel keys in that of their key.
     pub(super) fn audit(&self, name: &'static str) -> Vec<Progress> {
         let (topic, state) = (self.topic(name), self.database.state.lock());
         let mut by_partition = BTreeMap::<_, Vec<_>>::new();
@@ -290,11 +354,22 @@ impl World {
                 .remove(key.trim_end_matches("0").trim_end_matches('/'))
                 .unwrap_or_default();
 
-            let rows = effects.iter().filter(|(_, is_dead_letter, _)| !is_dead_letter);
-            assert!(rows.is_sorted_by_key(|(offset, ..)| *offset), "order of {name}/{index}");
+            let key_count = if topic.parallel_keys.is_empty() { 1 } else { topic.key_count };
+            for key in 0..key_count {
+                let rows = effects.iter().filter(|(offset, is_dead_letter, _)| {
+                    !is_dead_letter && offset % key_count == key
+                });
+                assert!(rows.is_sorted_by_key(|(offset, ..)| *offset), "order of {name}/{index}");
+            }
+
             effects.sort_unstable();
-            let expected = (0..committed)
-                .map(|offset| (offset, (topic.kinds)(index, offset).is_dead_letter()));
+            let markers = ranges(&state.markers, resource.as_str());
+            let finished = BTreeSet::from_iter(
+                (0..committed).chain(markers.iter().flat_map(|(first, next)| *first..*next)),
+            );
+            let expected = finished
+                .iter()
+                .map(|offset| (*offset, (topic.kinds)(index, *offset).is_dead_letter()));
             let found =
                 effects.iter().map(|(offset, is_dead_letter, _)| (*offset, *is_dead_letter));
             assert_eq!(
@@ -303,14 +378,20 @@ impl World {
                 "effects of {name}/{index}"
             );
 
+            let delay = |offset, at| (offset, at - self.arrival(topic, index, offset));
+            let delays =
+                BTreeMap::from_iter(effects.into_iter().map(|(offset, _, at)| delay(offset, at)));
             let waiting =
-                (committed < topic.record_count).then(|| (committed, false, Instant::now()));
-            let delays = effects
-                .into_iter()
-                .chain(waiting)
-                .map(|(offset, _, at)| at - self.arrival(topic, index, offset));
-            let last_error = self.errors.lock().get(&(name, index)).cloned();
-            Progress { committed, delay_max: delays.max().unwrap_or_default(), last_error }
+                (committed < topic.record_count).then(|| delay(committed, Instant::now()).1);
+
+            Progress {
+                committed,
+                finished_count: finished.len(),
+                marker_count: markers.len(),
+                delay_max: delays.values().copied().chain(waiting).max().unwrap_or_default(),
+                delays,
+                last_error: self.errors.lock().get(&(name, index)).cloned(),
+            }
         };
         (0..topic.partition_count).map(audit_partition).collect()
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::future::pending;
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::Report;
+use super::rounds::Overlap;
 use crate::gauge::Gauge;
 use crate::home::{Claim, Home, Transaction, claim};
 use crate::route::condition::Condition;
@@ -26,7 +28,7 @@ use crate::route::sharing::Sharing;
 use crate::route::{Entry, Route, Value};
 use crate::stored::letter_table::LetterTable;
 use crate::stored::records::{DeadLetter, DeferredRecord};
-use crate::worker::{Owner, Worker};
+use crate::worker::{Context, Owner, Worker};
 
 /// A record that takes longer is reported as stalled. The calls that have a deadline do not count.
 const RECORD_MAX: Duration = Duration::from_secs(30);
@@ -43,6 +45,7 @@ pub(super) struct Observer {
     entered: Notify,
     stops_before_commit: AtomicBool,
     stopped: Notify,
+    overlap: Overlap,
     /// The pause that the last call of a handler has requested.
     pause: Mutex<Option<Duration>>,
     /// The topics with a handler of single messages that shares transactions.
@@ -72,6 +75,10 @@ impl<X: Transaction> Route<X> for Observed<X> {
 
     fn concurrency(&self) -> Option<usize> {
         self.route.concurrency()
+    }
+
+    fn parallel_keys(&self) -> Option<usize> {
+        self.route.parallel_keys()
     }
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
@@ -104,12 +111,15 @@ impl<X: Transaction> Route<X> for Observed<X> {
         Box::pin(async move {
             self.observer.handler_calls.fetch_add(1, Ordering::Relaxed);
             self.observer.entered.notify_waiters();
+            self.observer.overlap.note_call();
             let (sharing, topic) =
                 (self.route.sharing(&entries[0]), entries[0].record.topic.clone());
             let running = self.observer.running_handlers.enter();
             let handled = self.route.handle(tx, entries).await;
             drop(running);
-            *self.observer.pause.lock() = handled.as_ref().err().and_then(requested_pause);
+            if let Err(error) = &handled {
+                *self.observer.pause.lock() = HandlerError::pause_of(&**error);
+            }
 
             if tx.has_queued() {
                 sharing.note_queue(&topic);
@@ -118,6 +128,7 @@ impl<X: Transaction> Route<X> for Observed<X> {
                 self.observer.sharing_topics.lock().insert(topic.to_string());
             }
             tx.finish(handled).await?;
+            self.observer.overlap.hold().await;
 
             if self.observer.stops_before_commit.load(Ordering::Relaxed) {
                 self.observer.stopped.notify_one();
@@ -125,13 +136,6 @@ impl<X: Transaction> Route<X> for Observed<X> {
             }
             Ok(())
         })
-    }
-}
-
-fn requested_pause(error: &BoxError) -> Option<Duration> {
-    match error.downcast_ref()? {
-        HandlerError::PauseFor { length, .. } => Some(*length),
-        HandlerError::FailedAt { .. } => None,
     }
 }
 
@@ -156,23 +160,26 @@ where
         Ok(stage)
     }
 
-    /// Returns whether the record was committed.
-    pub(super) async fn play(&mut self, record: &Record) -> bool {
+    /// Returns whether the records were committed.
+    pub(super) async fn play(&mut self, round: &[Record]) -> bool {
         let failure =
-            match timeout_while(RECORD_MAX, self.may_stall(), Box::pin(self.run_faults(record)))
+            match timeout_while(RECORD_MAX, self.may_stall(), Box::pin(self.run_faults(round)))
                 .await
             {
                 Ok(Ok(())) => {
-                    self.report.committed += 1;
+                    self.report.committed += round.len();
                     return true;
                 }
                 Ok(Err(error)) => describe(&*error),
                 Err(_) => format!("stalled for {RECORD_MAX:?}"),
             };
 
-        self.report
-            .problems
-            .push(format!("record {} of {}: {failure}", record.offset, record.topic));
+        let offsets = Vec::from_iter(round.iter().map(|record| record.offset.to_string()));
+        self.report.problems.push(format!(
+            "record {} of {}: {failure}",
+            offsets.join(" or "),
+            round[0].topic
+        ));
         false
     }
 
@@ -209,32 +216,65 @@ where
         move || !has_deadline || running.current() == 0
     }
 
-    async fn run_faults(&mut self, record: &Record) -> Result<(), BoxError> {
-        self.forget_earlier_drill(record).await?;
+    async fn run_faults(&mut self, round: &[Record]) -> Result<(), BoxError> {
         let mut stale = self.new_owner().await?;
-
         let pauses_end = Instant::now() + PAUSES_MAX;
-        let is_killed = loop {
-            match self.kill(record).await {
-                Ok(is_killed) => break is_killed,
-                Err(error) => self.wait_out_pause(error, pauses_end).await?,
-            }
-        };
 
-        if is_killed {
-            while let Err(error) = self.revoke(record).await {
-                self.wait_out_pause(error, pauses_end).await?;
+        let mut is_killed = false;
+        for record in round {
+            self.forget_earlier_drill(record).await?;
+            is_killed = loop {
+                match self.kill(record).await {
+                    Ok(is_killed) => break is_killed,
+                    Err(error) => self.wait_out_pause(error, pauses_end).await?,
+                }
+            };
+        }
+
+        match round {
+            [record] if is_killed => {
+                while let Err(error) = self.revoke(record).await {
+                    self.wait_out_pause(error, pauses_end).await?;
+                }
             }
-        } else {
+            [record] => self.note_stored(record).await?,
+            _ => self.overlap(round, pauses_end).await?,
+        }
+
+        for record in round {
+            match self.process(&mut stale, slice::from_ref(record), pending().boxed()).await {
+                Ok(()) => return Err("the database accepted the write of a stale owner".into()),
+                Err(error) if matches!(error.downcast_ref(), Some(SinkError::Fenced { .. })) => {}
+                Err(error) => return Err(error),
+            }
+            self.report.refused_writes += 1;
+        }
+        Ok(())
+    }
+
+    /// Commits the records of `round` in overlapping transactions.
+    async fn overlap(&mut self, round: &[Record], pauses_end: Instant) -> Result<(), BoxError> {
+        // The killed owners have passed the earlier records, and have stored those whose handler did not succeed.
+        self.new_owner().await?.writer.reset(round[0].offset).await?;
+        for record in round {
+            self.forget_earlier_drill(record).await?;
+        }
+
+        loop {
+            let mut owner = self.new_owner().await?;
+            let unfinished = &round[round.partition_point(|record| record.offset < owner.resume)..];
+
+            self.observer.overlap.expect(unfinished.len());
+            let processed = self.process(&mut owner, unfinished, pending().boxed()).await;
+            self.observer.overlap.end();
+
+            let Err(error) = processed else { break };
+            self.wait_out_pause(error, pauses_end).await?;
+        }
+
+        for record in round {
             self.note_stored(record).await?;
         }
-
-        match self.process(&mut stale, record, pending().boxed()).await {
-            Ok(()) => return Err("the database accepted the write of a stale owner".into()),
-            Err(error) if matches!(error.downcast_ref(), Some(SinkError::Fenced { .. })) => {}
-            Err(error) => return Err(error),
-        }
-        self.report.refused_writes += 1;
         Ok(())
     }
 
@@ -259,7 +299,7 @@ where
         let mut owner = self.new_owner().await?;
         self.observer.stops_before_commit.store(true, Ordering::Relaxed);
         let is_killed = tokio::select! {
-            processed = self.process(&mut owner, record, pending().boxed()) => processed.map(|()| false)?,
+            processed = self.process(&mut owner, slice::from_ref(record), pending().boxed()) => processed.map(|()| false)?,
             () = self.observer.stopped.notified() => true,
         };
 
@@ -274,7 +314,8 @@ where
             return Err("the offset moved although the owner was killed".into());
         }
 
-        self.process(&mut owner, record, self.observer.entered.notified().boxed()).await?;
+        self.process(&mut owner, slice::from_ref(record), self.observer.entered.notified().boxed())
+            .await?;
         if self.new_owner().await?.resume != record.next() {
             return Err("the revoked owner did not commit".into());
         }
@@ -336,11 +377,13 @@ where
     async fn process(
         &self,
         claim: &mut Claim<H>,
-        record: &Record,
+        records: &[Record],
         ending: BoxFuture<'_, ()>,
     ) -> Result<(), BoxError> {
-        self.owner(claim, record)?
-            .process(vec![record.clone()], record.next(), None, &ending.shared())
+        let Some(last) = records.last() else { return Ok(()) };
+        *self.observer.pause.lock() = None;
+        self.owner(claim, last)?
+            .process(records.to_vec(), last.next(), None, &ending.shared())
             .await
     }
 
@@ -348,6 +391,6 @@ where
         // The log names the grant's topic.
         claim.grant.topic = record.topic.clone();
         let Claim { grant, writer, resume } = claim;
-        Owner::new(self.worker, grant, writer, *resume)
+        Ok(Owner::new(Context::new(self.worker, grant)?, writer, *resume))
     }
 }

@@ -152,6 +152,11 @@ impl Cutter {
         self.streak = streak;
     }
 
+    /// The last records that have ended, in any order, are `streak` dead letters.
+    pub(crate) const fn set_streak(&mut self, streak: u32) {
+        self.streak = streak;
+    }
+
     /// The offset has moved without a record.
     pub(crate) const fn passed(&mut self, next: NextOffset) {
         self.committed = next;

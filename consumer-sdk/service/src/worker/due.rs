@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_sdk::Limits;
+use tenure_sdk::model::NextOffset;
 use tenure_sdk::sink::BoxError;
 use tokio::time::Instant;
 
-use super::Owner;
+use super::{Context, Ending, Owner};
 use crate::home::{Home, Transaction};
 use crate::route::delivery::Delivery;
 use crate::stored::records::DeferredRecord;
-use crate::worker::before::Ending;
 
 /// The partition's topic waits during a batch of due records, so a batch aims at this duration.
 const TURN: Duration = Duration::from_secs(2);
@@ -28,13 +29,34 @@ impl<X: Transaction> Owner<'_, X> {
         turn_records: &mut usize,
         ending: &Ending<'_>,
     ) -> Result<bool, BoxError> {
-        let (worker, grant) = (self.worker, self.grant);
+        let worker = self.worker;
         let Some(deferred) = &worker.deferred else { return Ok(false) };
 
         let mut limits = super::batch::divided_limits(worker.limits, worker.busy.current());
         limits.records = limits.records.min(*turn_records);
-        let query =
-            deferred.table.select_due(&grant.topic, grant.partition, self.committed, &limits);
+        let records = self.read_due(self.committed, &limits).await?;
+
+        let (count, started) = (records.len(), Instant::now());
+        self.is_alone = true;
+        self.deliver(records, self.committed, None, ending).await?;
+        deferred.note_change();
+
+        *turn_records = next_turn_records(*turn_records, count, started.elapsed());
+        Ok(count >= limits.records)
+    }
+}
+
+impl<X: Transaction> Context<'_, X> {
+    /// Reads due records, except those from `before` on. Each is deleted by the transaction that decides its fate.
+    pub(super) async fn read_due(
+        &self,
+        before: NextOffset,
+        limits: &Limits,
+    ) -> Result<Vec<Arc<Delivery>>, BoxError> {
+        let Self { worker, grant, .. } = self;
+        let Some(deferred) = &worker.deferred else { return Ok(Vec::new()) };
+
+        let query = deferred.table.select_due(&grant.topic, grant.partition, before, limits);
         let rows = worker.home.query(&query).await?;
         let records = rows.iter().map(DeferredRecord::decode).collect::<Result<Vec<_>, _>>()?;
         drop(rows);
@@ -42,29 +64,16 @@ impl<X: Transaction> Owner<'_, X> {
         if !records.is_empty() {
             deferred.check_retried(&worker.home, &worker.stored_tables().retried).await?;
         }
-
-        let (count, started) = (records.len(), Instant::now());
-        self.process_stored(records, ending).await?;
-        deferred.note_change();
-
-        *turn_records = next_turn_records(*turn_records, count, started.elapsed());
-        Ok(count >= limits.records)
+        Ok(self.stored_deliveries(records))
     }
 
-    /// Each record is deleted by the transaction that decides its fate.
-    pub(crate) async fn process_stored(
-        &mut self,
-        records: Vec<DeferredRecord>,
-        ending: &Ending<'_>,
-    ) -> Result<(), BoxError> {
-        let (grant, attempts_max) = (Arc::new(self.grant.clone()), self.worker.attempts_max);
+    pub(super) fn stored_deliveries(&self, records: Vec<DeferredRecord>) -> Vec<Arc<Delivery>> {
+        let grant = Arc::new(self.grant.clone());
         let deliver = |stored: DeferredRecord| {
             let origin = stored.origin();
-            Delivery::new(stored.record, &grant, origin, attempts_max)
+            Delivery::new(stored.record, &grant, origin, self.worker.attempts_max)
         };
-
-        self.is_alone = true;
-        self.deliver(records.into_iter().map(deliver).collect(), self.committed, None, ending).await
+        records.into_iter().map(deliver).collect()
     }
 }
 

@@ -9,9 +9,8 @@ use tenure_sdk::Limits;
 use tenure_sdk::consumer::{Batch, Input};
 use tenure_sdk::sink::poll::{Capacity, Offer, Poll};
 
-use super::Owner;
 use super::batch::divided_limits;
-use super::before::Ending;
+use super::{Context, Ending, Owner};
 use crate::home::Transaction;
 use crate::turns::{Admission, Turn, TurnKind};
 
@@ -72,7 +71,7 @@ impl<X: Transaction> Owner<'_, X> {
 
     /// The limits of the partition's next batch, unless a failure narrows them.
     pub(crate) fn limits(&self) -> Limits {
-        let competitor_count = if self.topic.permits.is_some() || !self.topic.shares() {
+        let competitor_count = if !self.topic.shares() {
             self.worker.busy.current()
         } else if self.topic.waits_for_batches {
             0
@@ -97,20 +96,20 @@ impl<X: Transaction> Owner<'_, X> {
             return self.wait_for_turn(TurnKind::Own).await;
         }
 
-        // The records of a `before` step are not ready yet, so they join a poll later.
-        let joins = !self.is_alone && self.topic.permits.is_none();
-        self.gather(joins, offer, larger).await
+        self.gather(!self.is_alone, offer, larger).await
     }
+}
 
+impl<X: Transaction> Context<'_, X> {
     /// Waits for a turn that no other partition shares.
-    pub(super) async fn wait_for_turn(&mut self, kind: TurnKind) -> Turn {
+    pub(super) async fn wait_for_turn(&self, kind: TurnKind) -> Turn {
         let _step = self.worker.monitor.wait(self.grant, Duration::ZERO);
         Turn::new(self.worker.admit(&self.grant.topic, kind).await, kind, None)
     }
 
     /// Waits until a batch takes the records of `offer`. If the partition `joins`, that is the poll of its topic.
     pub(super) async fn gather(
-        &mut self,
+        &self,
         joins: bool,
         offer: Offer,
         larger: impl Stream<Item = Offer>,

@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_sdk::consumer::Inspector;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::model::{Epoch, GroupId, NextOffset, Partition, TopicName};
+use tenure_sdk::model::{GroupId, NextOffset, Partition, TopicName};
 use tenure_sdk::report::{Reporter, SlowBatches, SlowCall};
 use tenure_sdk::source::Record;
 use tokio::time::{Instant, sleep};
@@ -39,7 +40,9 @@ pub(crate) struct Monitor {
     pub(super) skips: Skips,
     pub(super) timing: Arc<Timing>,
     reports_reasons: bool,
-    batches: Mutex<HashMap<(Partition, Epoch), Batch>>,
+    /// What the partitions do, each by a number of its own. A partition with a window has several.
+    batches: Mutex<HashMap<(Partition, u64), Batch>>,
+    last_number: AtomicU64,
     /// When the database last reported that no lock blocks this process.
     unblocked_at: Mutex<Option<Instant>>,
     /// Since the last report, the time in handlers that could share transactions, and in their commits.
@@ -77,8 +80,7 @@ impl Batch {
 /// A step of a batch, until this is dropped.
 pub(super) struct Step<'a> {
     monitor: &'a Monitor,
-    grant: (Partition, Epoch),
-    outer: Option<Batch>,
+    key: (Partition, u64),
 }
 
 impl Monitor {
@@ -91,6 +93,7 @@ impl Monitor {
             timing: Arc::default(),
             reports_reasons,
             batches,
+            last_number: AtomicU64::default(),
             unblocked_at,
             own_times,
         }
@@ -125,8 +128,9 @@ impl Monitor {
     }
 
     fn enter(&self, grant: &Grant, batch: Batch) -> Step<'_> {
-        let grant = (grant.partition, grant.epoch);
-        Step { monitor: self, grant, outer: self.batches.lock().insert(grant, batch) }
+        let key = (grant.partition, self.last_number.fetch_add(1, Ordering::Relaxed));
+        self.batches.lock().insert(key, batch);
+        Step { monitor: self, key }
     }
 
     /// A message has just committed in its own transaction, after its handler ran during `handled`.
@@ -223,7 +227,9 @@ impl Monitor {
     fn slow_batches(&self, turns: &Turns) -> Option<SlowBatches> {
         let mut all = SlowBatches::default();
         let mut is_slow = false;
-        for Batch { since, record_count, stage } in self.batches.lock().values() {
+
+        let batches = self.batches.lock();
+        for Batch { since, record_count, stage } in foremost(&batches) {
             let age = since.elapsed();
             match stage {
                 Stage::Waiting(topic) if age.is_zero() || turns.is_taken(topic) => continue,
@@ -249,7 +255,7 @@ impl Monitor {
     }
 
     fn slow_calls(&self) -> Vec<SlowCall> {
-        let describe = |((partition, _), batch): (&(Partition, Epoch), &Batch)| {
+        let describe = |((partition, _), batch): (&(Partition, u64), &Batch)| {
             let write = batch.write()?;
             let mut call = SlowCall::default();
             call.age = write.calls.running_since()?.elapsed();
@@ -286,12 +292,22 @@ impl Monitor {
     }
 }
 
+/// The batch of each partition that is furthest on its way to the handler, and of those the oldest.
+fn foremost(batches: &HashMap<(Partition, u64), Batch>) -> impl Iterator<Item = &Batch> {
+    let rank = |batch: &Batch| {
+        (batch.write().is_none(), matches!(batch.stage, Stage::Preparing), batch.since)
+    };
+
+    let mut by_partition = HashMap::new();
+    for ((partition, _), batch) in batches {
+        let known = by_partition.entry(partition).or_insert(batch);
+        *known = std::cmp::min_by_key(*known, batch, |batch| rank(batch));
+    }
+    by_partition.into_values()
+}
+
 impl Drop for Step<'_> {
     fn drop(&mut self) {
-        let mut batches = self.monitor.batches.lock();
-        match self.outer.take() {
-            Some(outer) => batches.insert(self.grant, outer),
-            None => batches.remove(&self.grant),
-        };
+        self.monitor.batches.lock().remove(&self.key);
     }
 }

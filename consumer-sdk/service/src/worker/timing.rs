@@ -145,6 +145,10 @@ impl<X: Transaction> Route<X> for Timed<X> {
         self.route.concurrency()
     }
 
+    fn parallel_keys(&self) -> Option<usize> {
+        self.route.parallel_keys()
+    }
+
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
         let partition = entry.record.partition;
         let started = Instant::now();

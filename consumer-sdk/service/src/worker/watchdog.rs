@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use crate::calls::Calls;
 use crate::deadline::{Overdue, warn_of_hang};
-use crate::home::{Home, Work};
+use crate::home::{Holder, Home, Work};
 use crate::route::delivery::{Delivery, Origin};
 use crate::route::rejection::root_cause;
 use crate::run::Run;
@@ -37,7 +37,28 @@ impl Called<'_> {
     }
 }
 
-/// As [`Home::write`], but cancels a call at its deadline, or when its connection has gone silent.
+/// What is watched of a write.
+pub(super) struct Watched {
+    calls: Arc<Calls>,
+    deadline: Option<Duration>,
+    first: Option<Arc<Delivery>>,
+    run: Arc<Run>,
+    has_one_record: bool,
+}
+
+impl Watched {
+    pub(super) fn of<X>(work: &Work<X>) -> Self {
+        Self {
+            calls: Arc::clone(&work.calls),
+            deadline: work.deadline,
+            first: work.entries.first().map(|entry| Arc::clone(&entry.record)),
+            run: Arc::clone(&work.run),
+            has_one_record: work.is_own || work.entries.len() == 1,
+        }
+    }
+}
+
+/// As [`Home::write`], under [`watch`].
 pub(super) async fn write<H: Home>(
     home: &H,
     grant: &Grant,
@@ -45,43 +66,56 @@ pub(super) async fn write<H: Home>(
     work: Work<H::Tx>,
     next: NextOffset,
 ) -> Result<(), SinkError> {
-    let calls = Arc::clone(&work.calls);
-    let deadline = work.deadline;
-    let first = work.entries.first().map(|entry| Arc::clone(&entry.record));
-    let run = Arc::clone(&work.run);
-    let called = first.as_deref().map(|first| Called { first, run: &run });
-    let has_one_record = work.is_own || work.entries.len() == 1;
-
-    let mut session = Session { home, grant, calls: &calls, called };
-    let error = tokio::select! {
-        biased;
-        written = home.write(writer, work, next) => {
-            session.called = None;
-            return written.map_err(|error| root_cause(error, calls.take_connection_loss(), home));
-        }
-        error = silence::cuts_off(home, grant, &calls).boxed() => error,
-        never = cancel_abandoned(home, grant, &calls) => match never {},
-        deadline = overdue(&calls, deadline, called) => overdue_error(&calls, called.filter(|_| has_one_record), deadline),
+    let watched = Watched::of(&work);
+    let holder = Holder { grant, marker: None };
+    let error = match watch(home, holder, &watched, home.write(writer, work, next)).await {
+        Ok(written) => return written,
+        Err(error) => error,
     };
 
-    session.called = None;
-    log_failure(home.end_session(grant).await);
     // The partition does not restart for a stored record, so its writer must be usable again.
-    if first.as_ref().is_none_or(|first| first.origin != Origin::Topic) {
+    if watched.first.is_none_or(|first| first.origin != Origin::Topic) {
         writer.resolve().boxed().await?;
     }
     Err(error)
 }
 
+/// Returns the result of `write`, or why it was cancelled: at the deadline of a call, or when its connection has gone silent.
+pub(super) async fn watch<H: Home>(
+    home: &H,
+    holder: Holder<'_>,
+    watched: &Watched,
+    write: impl Future<Output = Result<(), SinkError>>,
+) -> Result<Result<(), SinkError>, SinkError> {
+    let Watched { calls, deadline, first, run, has_one_record } = watched;
+    let called = first.as_deref().map(|first| Called { first, run });
+
+    let mut session = Session { home, holder, calls, called };
+    let error = tokio::select! {
+        biased;
+        written = write => {
+            session.called = None;
+            return Ok(written.map_err(|error| root_cause(error, calls.take_connection_loss(), home)));
+        }
+        error = silence::cuts_off(home, holder, calls).boxed() => error,
+        never = cancel_abandoned(home, holder, calls) => match never {},
+        deadline = overdue(calls, *deadline, called) => overdue_error(calls, called.filter(|_| *has_one_record), deadline),
+    };
+
+    session.called = None;
+    log_failure(home.end_session(holder).await);
+    Err(error)
+}
+
 /// A handler's timeout drops a statement that waits for a lock. The server would continue it, and keep the connection.
-async fn cancel_abandoned(home: &impl Home, grant: &Grant, calls: &Calls) -> Infallible {
+async fn cancel_abandoned(home: &impl Home, holder: Holder<'_>, calls: &Calls) -> Infallible {
     loop {
         sleep(ABANDONED_AFTER).await;
         let waited = calls.inspected_since().map(|since| since.elapsed());
 
         // The attempts become rarer, because a silent connection looks the same.
         if let Some(waited) = waited.filter(|waited| *waited >= ABANDONED_AFTER / 2) {
-            log_failure(home.cancel_abandoned(grant).await);
+            log_failure(home.cancel_abandoned(holder).await);
             sleep(waited).await;
         }
     }
@@ -127,7 +161,7 @@ fn overdue_error(calls: &Calls, called: Option<Called<'_>>, deadline: Duration) 
 /// continue and keep its locks.
 struct Session<'a, H: Home> {
     home: &'a H,
-    grant: &'a Grant,
+    holder: Holder<'a>,
     calls: &'a Calls,
     /// `None` if an error already names the record.
     called: Option<Called<'a>>,
@@ -146,10 +180,10 @@ impl<H: Home> Drop for Session<'_, H> {
 
         // Under a live lease, the session of the partition's next call could be ended instead.
         if self.calls.is_unfinished()
-            && !self.grant.lease.is_live()
+            && !self.holder.grant.lease.is_live()
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(self.home.end_session(self.grant).map(log_failure));
+            runtime.spawn(self.home.end_session(self.holder).map(log_failure));
         }
     }
 }

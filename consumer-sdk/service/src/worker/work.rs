@@ -3,23 +3,68 @@
 use std::time::Duration;
 
 use futures::future::OptionFuture;
+use tenure_sdk::HandlerError;
 use tenure_sdk::grant::Grant;
+use tenure_sdk::sink::BoxError;
 use tenure_sdk::source::Record;
 use tenure_stored::Change;
 
-use super::Owner;
+use super::batch::Need;
+use super::{Context, Paused};
 use crate::home::Transaction;
 use crate::home::Work;
 use crate::route::Item;
 use crate::route::delivery::{Delivery, Origin};
-use crate::route::rejection::Fate;
+use crate::route::rejection::{Fate, PAUSE_MAX};
 use crate::stored::deferred_table::Retry;
 use crate::turns::Turn;
 
 /// Pause before a stored record that met an error is retried.
 const FAILURE_DELAY: Duration = Duration::from_secs(10);
 
-impl<X: Transaction> Owner<'_, X> {
+impl<X: Transaction> Context<'_, X> {
+    pub(super) fn need(&self, item: &Item) -> Need {
+        match item {
+            Item::Accepted(entry) => self.worker.need(&*self.topic.route, entry),
+            Item::Settled { fate: Fate::Skipped | Fate::Unselected(_), .. }
+                if !item.is_stored() =>
+            {
+                Need::Offset
+            }
+            Item::Settled { .. } => Need::Shared,
+        }
+    }
+
+    /// Makes sure that the deferred ones of `items` can be stored. Returns how many of the items can be written.
+    pub(super) async fn prepare_deferrals(&self, items: &[Item]) -> Result<usize, BoxError> {
+        let is_deferred = |item: &Item| matches!(item.fate(), Some(Fate::Deferred(..)));
+        let Some(first) = items.iter().position(is_deferred) else { return Ok(items.len()) };
+
+        if let Some(deferred) = &self.worker.deferred {
+            deferred.require(&self.worker.home).await?;
+            return Ok(items.len());
+        }
+        items[0]
+            .fate()
+            .and_then(|fate| self.pause_instead(items[0].record(), fate))
+            .map_or(Ok(first), Err)
+    }
+
+    /// Without a database, a deferral is a pause that counts as an attempt. Returns the error that requests it.
+    pub(super) fn pause_instead(&self, record: &Delivery, fate: &Fate) -> Option<BoxError> {
+        let (Fate::Deferred(delay, reason), None) = (fate, &self.worker.deferred) else {
+            return None;
+        };
+
+        record.note_pause();
+        let paused =
+            Paused { epoch: self.grant.epoch, offset: record.offset, count: record.attempt() - 1 };
+        self.worker.paused.lock().insert(self.grant.partition, paused);
+
+        self.worker.monitor.timing.note_postponed(record);
+        Some(HandlerError::pause_for((*delay).min(PAUSE_MAX), reason.clone()).into())
+    }
+
     pub(super) fn work(&self, items: &[Item], turn: &mut Turn) -> Work<X> {
         let mut entries = Vec::with_capacity(items.len());
         let mut changes = self.removals(items);
@@ -91,16 +136,24 @@ impl<X: Transaction> Owner<'_, X> {
     }
 
     /// Reports what a transaction has committed, and runs its callbacks.
-    pub(super) async fn after_commit(&mut self, items: &[Item], turn: &Turn) {
+    pub(super) async fn after_commit(&self, items: &[Item], turn: &Turn) {
         self.worker.outbox.wake();
+        self.note_passed(items);
+
+        let has_callbacks = items.iter().any(|item| item.record().has_callbacks());
+        let _alone = OptionFuture::from(has_callbacks.then(|| turn.lock_user_code())).await;
+        for item in items.iter().filter(|item| item.fate().is_none()) {
+            self.worker.run_callbacks(item.record()).await;
+        }
+    }
+
+    /// Reports records that need nothing more.
+    pub(super) fn note_passed(&self, items: &[Item]) {
         self.worker.monitor.note_absorbed(items, true);
         self.worker.monitor.skips.note(&self.grant.topic, items);
         self.worker.monitor.timing.note_committed(self.grant.partition, items);
         let handled = items.iter().filter(|item| matches!(item, Item::Accepted(_))).count();
         self.worker.monitor.reporter.handled(handled as u64);
-
-        let has_callbacks = items.iter().any(|item| item.record().has_callbacks());
-        let _alone = OptionFuture::from(has_callbacks.then(|| turn.lock_user_code())).await;
 
         let mut counts = [
             ("tenure_consumer_dead_letters_total", 0),
@@ -111,7 +164,6 @@ impl<X: Transaction> Owner<'_, X> {
             let (record, fate) = match item {
                 Item::Accepted(entry) => {
                     self.worker.unfenced.forget(&entry.record);
-                    self.worker.run_callbacks(&entry.record).await;
                     continue;
                 }
                 Item::Settled { record, fate } => (record, fate),

@@ -7,6 +7,7 @@ mod calls;
 mod contention;
 mod exposure;
 mod left_locks;
+mod markers;
 mod runner;
 mod runs;
 mod tickets;
@@ -15,6 +16,7 @@ mod writes;
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
@@ -22,8 +24,8 @@ use tenure_model::{NextOffset, TopicName};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::poll::Place;
 use tenure_sdk::sink::{
-    BoxError, CallLimits, ErrorClass, FenceRow, FenceStore, SinkError, StoredLeaderEpoch, Takeover,
-    WriteAtOnce,
+    BoxError, CallLimits, ErrorClass, FenceRow, FenceStore, Share, SinkError, StoredLeaderEpoch,
+    Takeover, WriteAtOnce,
 };
 use tokio::sync::Semaphore;
 
@@ -32,7 +34,7 @@ pub use self::tickets::Ticket;
 use self::writes::{Write, Writes};
 use crate::driver::Driver;
 use crate::settings::TIMEOUT_MIN;
-use crate::statements::{Columns, Move, Statements, describe_protected_holder, fence_row};
+use crate::statements::{Columns, Holder, Move, Statements, describe_protected_holder, fence_row};
 
 /// How long a registration waits for a holder that this role may not end. A working one commits in that time.
 const PROTECTED_WAIT: Duration = Duration::from_millis(500);
@@ -161,6 +163,8 @@ pub struct Combiner<D: Driver, T> {
     writes: Arc<Writes<D, T>>,
     /// One registration at a time waits for a holder that this role may not end.
     protected_turn: Arc<Semaphore>,
+    /// Whether the table of markers has been found.
+    has_markers: Arc<AtomicBool>,
 }
 
 impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
@@ -192,6 +196,7 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
             writes: Arc::new(Writes::new(Arc::clone(&driver), settings, Box::new(handler))),
             driver,
             protected_turn: Arc::new(Semaphore::new(1)),
+            has_markers: Arc::default(),
         })
     }
 
@@ -207,14 +212,26 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
         self.writes.tickets.take(topic, is_shared).await
     }
 
-    /// Ends the server's session of a transaction of `grant` that was given up. No other may run under that grant.
+    /// The pool's budget.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn share(&self) -> &Share {
+        &self.writes.tickets.share
+    }
+
+    /// Ends the server's session of a transaction that was given up.
     ///
     /// The server does not notice a closed connection during a statement, nor a silent one at all.
     #[doc(hidden)]
-    pub async fn end_session(&self, grant: &Grant) -> Result<(), SinkError> {
+    pub async fn end_session(&self, holder: Holder<'_>) -> Result<(), SinkError> {
+        let grant = holder.grant;
         self.statements().stored_leaders().forget(grant);
-        let bounds = self.statements().settings().bounds(&grant.lease);
-        let text = format!("{bounds}; {}", self.statements().end_session(grant));
+
+        let end = match holder.marker {
+            Some(_) => self.statements().end_call(holder),
+            None => self.statements().end_session(grant),
+        };
+        let text = format!("{}; {end}", self.statements().settings().bounds(&grant.lease));
         self.driver.run(grant, &text).await.map(drop)
     }
 
@@ -234,7 +251,9 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
         let _turn = self.protected_turn.acquire().await;
         let mut timeouts = statements.settings().timeouts(&grant.lease, None);
         timeouts.statement = Some(PROTECTED_WAIT);
-        let text = format!("{}; {}", timeouts.to_sql(), statements.register(grant, TIMEOUT_MIN));
+        let register = statements.register(grant, TIMEOUT_MIN);
+        let text =
+            format!("{}; {}; {register}", timeouts.to_sql(), statements.admit_registration());
 
         match self.driver.run(grant, &text).await {
             Err(SinkError::Transient { .. }) => {
@@ -260,6 +279,7 @@ impl<D: Driver, T> Clone for Combiner<D, T> {
             calls: Arc::clone(&self.calls),
             writes: Arc::clone(&self.writes),
             protected_turn: Arc::clone(&self.protected_turn),
+            has_markers: Arc::clone(&self.has_markers),
         }
     }
 }
@@ -328,7 +348,15 @@ impl<D: Driver, T: Send + Sync + 'static> FenceStore for Combiner<D, T> {
         row: &FenceRow,
         next: NextOffset,
     ) -> Result<(), SinkError> {
-        let query = self.statements().move_only(&[Move { grant, sequence: row.sequence, next }]);
+        let to = Move { grant, sequence: row.sequence, next };
+
+        // An operator wants the records from `next` on again, including those that are finished beyond the offset.
+        if row.next_offset.is_none_or(|offset| next < offset) && self.has_markers(grant).await? {
+            let moved = Box::pin(self.driver.run(grant, &self.statements().move_back(to))).await;
+            return moved.map(drop).map_err(SinkError::in_doubt);
+        }
+
+        let query = self.statements().move_only(&[to]);
         // Even a refusal is in doubt: the shared attempt before it may have been applied.
         match self.calls.call(grant, query).await {
             Ok(_) => Ok(()),

@@ -34,7 +34,7 @@ BEGIN
 END $$;
 
 -- Version of these functions. A newer one takes every call that an older one takes.
-CREATE OR REPLACE FUNCTION tenure_fence_version() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 6';
+CREATE OR REPLACE FUNCTION tenure_fence_version() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 7';
 
 -- Shuts out earlier owners, under the epoch that a coordinator gave; without one, under the next epoch. Answers the row:
 -- next_offset is where to go on. May be repeated. An earlier owner loses its connection once it has spent
@@ -47,6 +47,7 @@ DECLARE
     key bigint := hashtextextended('tenure_fence/' || resource_name, 0);
     pause interval := patience;
     owner int;
+    overdue int[];
     awake_for interval;
     current_role_setting text := current_setting('role');
     acting_role text;
@@ -73,13 +74,16 @@ BEGIN
                 BEGIN
                     IF acting_role <> current_role_setting THEN PERFORM set_config('role', acting_role, true); END IF;
                     -- The activity of another role is NULL without pg_read_all_stats.
-                    SELECT pid, state_change + patience - clock_timestamp() INTO owner, awake_for
+                    -- An owner whose keys run in parallel has several connections.
+                    SELECT min(pid), max(state_change) + patience - clock_timestamp(),
+                        array_agg(pid) FILTER (WHERE (state_change + patience > clock_timestamp()) IS NOT TRUE)
+                    INTO owner, awake_for, overdue
                     FROM pg_locks JOIN pg_stat_activity USING (pid)
                     WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND datname = current_database()
                       AND (classid::bigint << 32 | objid::bigint) = key
                       -- An owner that is flushing its commit is about to finish.
                       AND coalesce(wait_event, '') !~* '^(wal|syncrep)';
-                    IF owner IS NOT NULL AND (awake_for > '0') IS NOT TRUE THEN PERFORM pg_terminate_backend(owner); END IF;
+                    PERFORM pg_terminate_backend(process) FROM unnest(overdue) AS process;
                     IF acting_role <> current_role_setting THEN PERFORM set_config('role', current_role_setting, true); END IF;
                     EXIT;
                 EXCEPTION WHEN insufficient_privilege THEN
@@ -176,6 +180,8 @@ $$;
 -- Trigger function of the optional guard: refuses every write to a data table that does not come after begin.
 CREATE OR REPLACE FUNCTION tenure_fence_guard() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
+    -- The call of a parallel key has compared the epoch, and its share of the fence's lock keeps that from changing.
+    IF current_setting('tenure.entered', true) = 'on' THEN RETURN NULL; END IF;
     PERFORM tenure_fence_begin(
         current_setting('tenure.resource', true), nullif(current_setting('tenure.epoch', true), '')::bigint);
     RETURN NULL;

@@ -8,6 +8,7 @@ use tenure_sdk::lease::Lease;
 use tenure_sdk::sink::{CallLimits, FenceRow, Fencing, SinkError, Takeover, check_table};
 
 use crate::sql::{self, Fence};
+use crate::sqlstate::MarkerRefusal;
 
 /// The shortest timeout that is set at the server, which counts milliseconds and treats 0 as unlimited.
 pub const TIMEOUT_MIN: Duration = Duration::from_millis(100);
@@ -221,6 +222,9 @@ pub fn refusal(ours: Epoch, code: &str, message: &str, detail: Option<&str>) -> 
     if code == sql::OFFSET {
         // The row is read again before the next write, which tells what has moved.
         return Some(SinkError::transient(message.to_owned()));
+    }
+    if let Some(refusal) = MarkerRefusal::of(code) {
+        return Some(SinkError::transient(refusal));
     }
     let next_step = sql::next_step(code);
     (!next_step.is_empty())

@@ -12,7 +12,13 @@ pub const MIGRATE: &str = concat!(include_str!("fence.sql"), "\n", include_str!(
 const BIND_TO_SCHEMA: &str = include_str!("fence_path.sql");
 
 /// Version of the functions in [`MIGRATE`], which `tenure_fence_version()` returns.
-pub const VERSION: u32 = 6;
+pub const VERSION: u32 = 7;
+
+/// The oldest version that a sink can use. Only parallel keys need [`VERSION`].
+const VERSION_MIN: u32 = 6;
+
+/// Creates the table of markers and the functions of parallel keys, after [`MIGRATE`].
+const PARALLEL_KEYS: &str = include_str!("keys.sql");
 
 /// The ends of the names of the routines that a service calls for a message.
 const ROUTINES: [&str; 6] = ["start", "set_leader", "protect", "arm", "deallocate", "read_only"];
@@ -108,6 +114,12 @@ pub fn schema(table: &str) -> String {
     for_table(MIGRATE, table)
 }
 
+/// The script that parallel keys need after [`schema`], for the fence table `table`. May run any number of times.
+#[must_use]
+pub fn parallel_keys(table: &str) -> String {
+    for_table(PARALLEL_KEYS, table)
+}
+
 fn for_table(script: &str, table: &str) -> String {
     let mut parts = script.split("tenure_fence");
     let mut text = parts.next().unwrap_or_default().to_owned();
@@ -198,8 +210,8 @@ BEGIN
     PERFORM set_config('search_path', path, true);
 EXCEPTION WHEN insufficient_privilege THEN
     IF to_regclass({name}) IS NULL THEN RAISE; END IF;
-    IF version < {VERSION} THEN
-        RAISE '{table} is older than version {VERSION}, and this role may not upgrade it: %; {advice}', SQLERRM USING ERRCODE = '55000';
+    IF version < {VERSION_MIN} THEN
+        RAISE '{table} is older than version {VERSION_MIN}, and this role may not upgrade it: %; {advice}', SQLERRM USING ERRCODE = '55000';
     END IF;
 END $migrate$"
         )
@@ -218,8 +230,8 @@ END $migrate$"
 
         format!(
             "DO $check$ BEGIN
-    IF {table}_version() < {VERSION} THEN
-        RAISE '{table} is older than version {VERSION}; {advice}' USING ERRCODE = '55000';
+    IF {table}_version() < {VERSION_MIN} THEN
+        RAISE '{table} is older than version {VERSION_MIN}; {advice}' USING ERRCODE = '55000';
     ELSIF NOT ({has_leader_epochs}) THEN
         RAISE '{table}_leader_epoch is missing or not writable; {advice}' USING ERRCODE = '55000';
     ELSIF ({may_call_all}) IS NOT TRUE THEN

@@ -75,6 +75,41 @@ pub(crate) fn is_conflict(code: &str) -> bool {
     matches!(code, SERIALIZATION_FAILURE | DEADLOCK_DETECTED)
 }
 
+/// Why a function of parallel keys has refused a call or a checkpoint.
+#[cfg(feature = "sdk")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MarkerRefusal {
+    Finished,
+    LostCommits,
+    OpenCall,
+}
+
+#[cfg(feature = "sdk")]
+impl MarkerRefusal {
+    pub(crate) fn of(code: &str) -> Option<Self> {
+        match code {
+            "TN004" => Some(Self::Finished),
+            "TN006" => Some(Self::LostCommits),
+            "TN007" => Some(Self::OpenCall),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(feature = "sdk")]
+impl std::fmt::Display for MarkerRefusal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Finished => "the record is already finished",
+            Self::LostCommits => "the database has lost commits in a failover or a restore",
+            Self::OpenCall => "an earlier call of the record is still open at the database",
+        })
+    }
+}
+
+#[cfg(feature = "sdk")]
+impl std::error::Error for MarkerRefusal {}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,6 +5,7 @@ mod holder;
 mod leaders;
 mod link;
 mod many;
+mod markers;
 mod own;
 mod protection;
 mod session;
@@ -22,6 +23,7 @@ use tenure_sdk::sink::{
 };
 
 pub use self::advisory::{RELEASE_LOCKS, note_statement};
+pub use self::holder::Holder;
 pub(crate) use self::holder::describe_protected_holder;
 use self::leaders::StoredLeaders;
 pub use self::link::{Link, Position};
@@ -89,6 +91,8 @@ pub struct Statements {
     has_read_only_default: AtomicBool,
     /// Whether the connections of handlers are proven to reach the server directly.
     is_direct: AtomicBool,
+    /// Whether the sink's user skips the records that have markers.
+    reads_markers: AtomicBool,
     session: Session,
     reconnect: Arc<Reconnect>,
 }
@@ -107,6 +111,7 @@ impl Statements {
             stored_leaders: StoredLeaders::default(),
             has_read_only_default: AtomicBool::new(true),
             is_direct: AtomicBool::new(false),
+            reads_markers: AtomicBool::new(false),
             session: Session::default(),
             reconnect: Arc::default(),
         }))

@@ -137,6 +137,7 @@ impl<X: Transaction> Plan<X> {
         if settings.local {
             startup::local::name_outbox(&home, &outbox, &settings).await?;
         }
+        startup::keys::install(&home, routes.parallel_keys_max(), &settings).await?;
         startup::exposure::warn(&home).await;
         let read = matched.as_ref().unwrap_or(&topics);
         startup::renamed::warn(&home, &*source, read, &settings.group).await;

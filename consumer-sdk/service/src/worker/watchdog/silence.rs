@@ -5,13 +5,12 @@
 use std::future::pending;
 use std::time::Duration;
 
-use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::rows::Rows;
 use tenure_sdk::sink::{Reconnect, SinkError};
 use tokio::time::{Instant, sleep};
 
 use crate::calls::Calls;
-use crate::home::Home;
+use crate::home::{Holder, Home};
 
 /// How long a write runs before the first probe, and the shortest time between two probes of a service.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -25,11 +24,11 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// Completes when the running one of `calls` waits for a statement that the database does not run, after a silence.
 ///
 /// The sink gives up its own statements at a silence, but cannot end those of a handler.
-pub(super) async fn cuts_off(home: &impl Home, grant: &Grant, calls: &Calls) -> SinkError {
+pub(super) async fn cuts_off(home: &impl Home, holder: Holder<'_>, calls: &Calls) -> SinkError {
     let started = Instant::now();
     sleep(PROBE_INTERVAL).await;
     let Some(reconnect) = home.reconnect() else { return pending().await };
-    let at_work = home.select_holder_at_work(grant);
+    let at_work = home.select_holder_at_work(holder);
 
     loop {
         // A server that was frozen for some seconds has kept its connections. A handler that was busy meanwhile continues.

@@ -111,7 +111,7 @@ impl<D: Driver> Calls<D> {
 async fn run<D: Driver>(driver: &D, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
     let bounds = driver.statements().settings().bounds(&grant.lease);
     // Two calls on silent connections would block every acquire.
-    let text = format!("{bounds}; {text}");
+    let text = format!("{bounds}; {}; {text}", driver.statements().admit_registration());
     let reconnect = driver.statements().reconnect();
     let rows = reconnect.unless_silent(driver.run(grant, &text)).await;
     rows.inspect_err(|error| reconnect.note_refusal(error))

@@ -16,7 +16,7 @@ use super::contention::Contention;
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Tickets {
-    share: Arc<Share>,
+    pub(super) share: Arc<Share>,
     parallel_max: usize,
     /// By the topic's name, and by whether the transactions are shared.
     topics: Mutex<BTreeMap<(TopicName, bool), Arc<Topic>>>,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{FutureExt, stream};
 use tenure_model::{NextOffset, TopicName};
+use tenure_sdk::finished::Marker;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::lease::Lease;
 use tenure_sdk::sink::SinkError;
@@ -146,6 +147,20 @@ impl<D: Driver, T: Send + Sync + 'static> Writes<D, T> {
                 self.runner.run_shared(grant, &moves, &parts, ticket, check, || {}).boxed()
             }
         };
+        self.repeat(&[write], ticket, check, attempt).await
+    }
+
+    /// Runs the transaction of a parallel key, which moves no offset. `last` are statements that follow its handler.
+    pub(super) async fn run_marked(
+        &self,
+        write: &Write<T>,
+        marker: &Marker,
+        last: &str,
+        ticket: &Ticket,
+    ) -> Result<(), SinkError> {
+        let Write { grant, part, .. } = write;
+        let check = || Ok(grant.lease.check()?);
+        let attempt = |_| self.runner.run_marked(grant, marker, part, last, ticket).boxed();
         self.repeat(&[write], ticket, check, attempt).await
     }
 

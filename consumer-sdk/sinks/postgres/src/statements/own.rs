@@ -8,7 +8,7 @@ use crate::settings::{Timeouts, millis};
 use crate::sql::quoted;
 
 /// In the extended protocol, which JDBC uses, a query keeps its snapshot until the next statement. This one takes none.
-const RELEASE_SNAPSHOT: &str = "RESET tenure.guard";
+pub(super) const RELEASE_SNAPSHOT: &str = "RESET tenure.guard";
 
 impl Statements {
     /// The frame of a transaction on a connection that has just been taken.
@@ -83,6 +83,14 @@ impl Statements {
         timeouts: Timeouts,
         statements: &mut Vec<String>,
     ) -> String {
+        let honors_any_default = self.prepare_limits(timeouts, statements);
+        let lock_ms = millis(self.settings.longest_statement(&to.grant.lease));
+        let idle_ms = millis(timeouts.idle);
+        format!("{}, '{lock_ms}', '{idle_ms}', {honors_any_default}", Position::of(to).to_sql())
+    }
+
+    /// Adds those statements. Returns whether the call itself must honor a read-only default.
+    pub(super) fn prepare_limits(&self, timeouts: Timeouts, statements: &mut Vec<String>) -> bool {
         let honors_any_default = !self.has_read_only_default.load(Ordering::Relaxed);
         if !honors_any_default {
             statements.push(HONOR_READ_ONLY.to_owned());
@@ -90,10 +98,7 @@ impl Statements {
         if timeouts.statement.is_some() || !timeouts.keeps_shorter_idle() {
             statements.push(timeouts.to_sql());
         }
-
-        let lock_ms = millis(self.settings.longest_statement(&to.grant.lease));
-        let idle_ms = millis(timeouts.idle);
-        format!("{}, '{lock_ms}', '{idle_ms}', {honors_any_default}", Position::of(to).to_sql())
+        honors_any_default
     }
 
     /// Stores a leader epoch that also holds for this owner's later offsets.

@@ -150,6 +150,11 @@ pub(super) async fn run_all_faults(seed: u64, shares: bool, is_parallel: bool) -
     for round in 0..40 {
         sleep(Duration::from_millis(500)).await;
         world.grant("a", draw((seed, round), 12), draw((round, seed), 3) as usize);
+
+        // The batches that build up meanwhile deadlock.
+        if round == 20 {
+            hold(&world, "table a", 1).await;
+        }
     }
     pass(120).await;
     world

@@ -33,6 +33,7 @@
     <jspecify.version>1.0.0</jspecify.version>
     <junit.version>6.0.3</junit.version>
     <kafka.version>4.3.1</kafka.version>
+    <mybatis.version>3.5.19</mybatis.version>
     <postgresql.version>42.7.14</postgresql.version>
     <slf4j.version>2.0.17</slf4j.version>
   </properties>

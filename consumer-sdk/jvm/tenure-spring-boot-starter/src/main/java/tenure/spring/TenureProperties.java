@@ -19,6 +19,8 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param checks whether data sources, transaction managers and task executors are wrapped, to give
  *     each {@code @Transactional} method its own persistence context, and to detect writes outside
  *     the fence and isolation levels that would be ignored
+ * @param uniformConnections confirms that listeners need nothing that the application's own data
+ *     source or transaction manager prepares for a thread, such as the schema of its tenant
  */
 @ConfigurationProperties(prefix = "tenure", ignoreUnknownFields = false)
 public record TenureProperties(
@@ -29,4 +31,5 @@ public record TenureProperties(
     @DefaultValue("true") boolean autoStartup,
     boolean waitForServers,
     @DefaultValue("true") boolean succession,
-    @DefaultValue("true") boolean checks) {}
+    @DefaultValue("true") boolean checks,
+    boolean uniformConnections) {}

@@ -74,8 +74,12 @@ record ComparedListener(
     }
 
     void transact(Propagation propagation, Consumer<TransactionStatus> work) {
+      transact(template -> template.setPropagationBehavior(propagation.value()), work);
+    }
+
+    void transact(Consumer<TransactionTemplate> attributes, Consumer<TransactionStatus> work) {
       var template = new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
-      template.setPropagationBehavior(propagation.value());
+      attributes.accept(template);
       template.executeWithoutResult(work);
     }
 

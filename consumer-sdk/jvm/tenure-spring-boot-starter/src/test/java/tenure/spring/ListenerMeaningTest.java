@@ -3,20 +3,32 @@ package tenure.spring;
 import static tenure.spring.ComparedListener.Form.ANNOTATED;
 import static tenure.spring.ComparedListener.Form.PLAIN;
 
+import jakarta.persistence.EntityManagerFactory;
+import jakarta.persistence.LockModeType;
 import java.sql.PreparedStatement;
 import java.sql.Statement;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.function.Consumer;
+import javax.sql.DataSource;
 import org.assertj.core.api.SoftAssertions;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.postgresql.core.BaseConnection;
+import org.springframework.context.annotation.Bean;
 import org.springframework.dao.DataIntegrityViolationException;
 import org.springframework.jdbc.core.ConnectionCallback;
 import org.springframework.jdbc.core.StatementCallback;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
+import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.event.TransactionalEventListener;
+import org.springframework.transaction.support.TransactionTemplate;
 import tenure.spring.ComparedListener.Application;
 import tenure.spring.ComparedListener.Form;
 import tenure.spring.ComparedListener.Handler;
@@ -39,6 +51,22 @@ class ListenerMeaningTest extends Comparison {
     }
   }
 
+  /** The shared application's manager would be hidden by the second one. */
+  static class OwnJpa {
+    @Bean
+    PlatformTransactionManager transactionManager(EntityManagerFactory factory) {
+      return new JpaTransactionManager(factory);
+    }
+  }
+
+  /** Another bean, which no injection by type finds. */
+  static class SecondManager {
+    @Bean(autowireCandidate = false)
+    PlatformTransactionManager second(DataSource dataSource) {
+      return new JdbcTransactionManager(dataSource);
+    }
+  }
+
   @AfterEach
   void dropDeferredConstraint() {
     OBSERVER.execute("DROP TABLE IF EXISTS part");
@@ -49,14 +77,31 @@ class ListenerMeaningTest extends Comparison {
     addIsolatedFailures();
     addPassedRecords();
     addOwnFailures();
+    compare(Events.class);
+  }
+
+  @ParameterizedTest
+  @ValueSource(classes = {OwnJpa.class, Jdbc.class})
+  void listenerSeesOnlyItsOwnTransactionsWithTheirAttributes(Class<?> manager) throws Exception {
+    addStates();
+    addOtherManagers();
+    addReadOnly();
+    addTimeouts();
+    if (manager == OwnJpa.class) {
+      addAttributesOfJpa();
+    }
+    compare(manager, SecondManager.class);
+  }
+
+  private void compare(Class<?>... beans) throws Exception {
     var listeners = cases.stream().map(Case::listener).toList();
     sendRecords(listeners);
 
     OBSERVER.execute(
         "CREATE TABLE part (id int PRIMARY KEY, parent int REFERENCES part INITIALLY DEFERRED)");
-    var kafka = onSpringKafka(listeners, Events.class);
+    var kafka = onSpringKafka(listeners, beans);
     OBSERVER.execute("DELETE FROM part");
-    var tenure = onTenure(listeners, Events.class);
+    var tenure = onTenure(listeners, beans);
 
     var softly = new SoftAssertions();
     for (var each : cases) {
@@ -239,6 +284,128 @@ class ListenerMeaningTest extends Comparison {
         DECLINED,
         "run it in a @Transactional method",
         declining(app -> JDBC.execute(unwrapped)));
+  }
+
+  private void addStates() {
+    same("outside", "rows [a, none, z], sends []", app -> app.insert(Libraries.observe()));
+    same(
+        "between",
+        "rows [a, actual synchronized own cached, none, z], sends []",
+        app -> {
+          app.transact(own -> own.setName("own"), status -> app.insert(Libraries.observe()));
+          app.insert(Libraries.observe());
+        });
+
+    // The transaction suspends the session of the method around it.
+    same(
+        "supporting",
+        "rows [a, none, resumed, suspended, synchronized cached, z], sends []",
+        app -> {
+          app.transact(
+              Propagation.SUPPORTS,
+              status -> {
+                app.insert(Libraries.observe());
+                var first = Libraries.DICE.roll();
+                app.transact(
+                    inner -> app.insert(Libraries.DICE.roll() == first ? "shared" : "suspended"));
+                app.insert(Libraries.DICE.roll() == first ? "resumed" : "lost");
+              });
+          app.insert(Libraries.observe());
+        });
+  }
+
+  private void addOtherManagers() {
+    same(
+        "secondBean",
+        "rows [a, actual synchronized cached, none, z], sends []",
+        app -> {
+          var manager = app.context().getBean("second", PlatformTransactionManager.class);
+          new TransactionTemplate(manager)
+              .executeWithoutResult(status -> app.insert(Libraries.observe()));
+          app.insert(Libraries.observe());
+        });
+
+    var pool = SHARED.getBean(DataSource.class);
+    var sources = Map.of("joining", pool, "separate", new DelegatingDataSource(pool));
+    sources.forEach(
+        (id, source) ->
+            add(
+                id,
+                PLAIN,
+                "rows [a, row, z], sends []",
+                "a transaction manager that is no bean",
+                app ->
+                    new TransactionTemplate(new JdbcTransactionManager(source))
+                        .executeWithoutResult(status -> app.insert("row"))));
+  }
+
+  private void addReadOnly() {
+    same(
+        "reading",
+        "rows [a, actual synchronized read-only cached on, z], sends [read]",
+        app -> {
+          var seen = new ArrayList<String>();
+          app.transact(
+              own -> own.setReadOnly(true),
+              status -> {
+                seen.add(Libraries.observe());
+                seen.add(JDBC.queryForObject("SHOW transaction_read_only", String.class));
+                app.send("read");
+              });
+          app.insert(String.join(" ", seen));
+        });
+
+    same(
+        "failedRead",
+        DECLINED,
+        declining(
+            app ->
+                app.transact(own -> own.setReadOnly(true), status -> JDBC.execute("SELECT 1/0"))));
+    add(
+        "writing",
+        PLAIN,
+        DECLINED,
+        "remove readOnly",
+        declining(app -> app.transact(own -> own.setReadOnly(true), status -> app.insert("row"))));
+  }
+
+  private void addTimeouts() {
+    same("expired", DECLINED, declining(app -> overrun(app, () -> app.insert("late"))));
+
+    // A cancelled statement is an outage, whoever has set its timeout.
+    add(
+        "cancelled",
+        PLAIN,
+        DECLINED,
+        "canceling statement",
+        declining(
+            app ->
+                app.transact(
+                    own -> own.setTimeout(1), status -> JDBC.execute("SELECT pg_sleep(5)"))));
+  }
+
+  private void addAttributesOfJpa() {
+    same("expiredFlush", DECLINED, declining(app -> overrun(app, () -> app.persist("late"))));
+    add(
+        "lockingQuery",
+        PLAIN,
+        DECLINED,
+        "remove readOnly",
+        declining(
+            app ->
+                app.transact(
+                    own -> own.setReadOnly(true),
+                    status -> ENTITIES.find(Account.class, 0, LockModeType.PESSIMISTIC_WRITE))));
+  }
+
+  /** Runs {@code write} in a transaction whose timeout has passed. */
+  private static void overrun(Application application, Runnable write) {
+    application.transact(
+        own -> own.setTimeout(1),
+        status -> {
+          OBSERVER.execute("SELECT pg_sleep(2.1)");
+          write.run();
+        });
   }
 
   private void same(String id, String writes, Consumer<Application> body) {

@@ -50,7 +50,7 @@ final class ListenerProgram implements Consumer<Application> {
     for (var step : steps) {
       switch (step.operation()) {
         case "write" -> {
-          write.accept(STEP + step.number());
+          write.accept(STEP + step.number() + " sees " + Libraries.observe());
           application.send(STEP + step.number());
         }
         case "duplicate" -> write.accept("invalid");

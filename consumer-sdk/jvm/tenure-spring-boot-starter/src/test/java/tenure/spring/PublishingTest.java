@@ -6,8 +6,10 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import com.zaxxer.hikari.HikariDataSource;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.List;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.Arguments;
 import org.junit.jupiter.params.provider.MethodSource;
@@ -15,6 +17,9 @@ import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.context.ApplicationEventPublisher;
 import org.springframework.context.annotation.Bean;
+import org.springframework.kafka.annotation.KafkaListener;
+import org.springframework.kafka.core.KafkaTemplate;
+import org.springframework.kafka.listener.KafkaListenerErrorHandler;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionPhase;
@@ -77,6 +82,36 @@ class PublishingTest extends World {
     public void afterRollback(Handled event) {
       template.send(output, event.value() + ": rolled back");
     }
+  }
+
+  static class Reading {
+    @Autowired KafkaTemplate<Object, Object> template;
+
+    @Value(OUTPUT)
+    String output;
+
+    @KafkaListener(topics = NAME, groupId = NAME, errorHandler = "swallowing")
+    @Transactional(readOnly = true)
+    public void handle(String value) {
+      var mode = JDBC.queryForObject("SHOW transaction_read_only", String.class);
+      template.send(output, value + ": read-only " + mode);
+      if (value.equals("invalid")) {
+        throw new IllegalStateException("invalid");
+      }
+    }
+  }
+
+  @Test
+  void sendOfAReadOnlyListenerIsStoredIfItsTransactionCommits() throws Exception {
+    createTopics();
+    var context = child(KafkaBeans.class, Reading.class);
+    context.registerBean(
+        "swallowing", KafkaListenerErrorHandler.class, () -> (message, error) -> null);
+    refresh(context, "tenure.listener-groups=" + name, "tenure.publishes=" + name + "_output");
+
+    send("invalid", "valid");
+
+    await(() -> published(name + "_output"), List.of("valid: read-only on"));
   }
 
   static Stream<Arguments> configurations() {

@@ -5,12 +5,10 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.params.provider.Arguments.arguments;
 
 import java.io.IOException;
-import java.sql.Connection;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.Stream;
-import javax.sql.DataSource;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.junit.jupiter.api.Test;
@@ -21,7 +19,6 @@ import org.junit.jupiter.params.provider.MethodSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.SystemEnvironmentPropertySource;
-import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.kafka.annotation.EnableKafka;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.annotation.RetryableTopic;
@@ -33,8 +30,6 @@ import org.springframework.kafka.listener.ConsumerSeekAware;
 import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.support.Acknowledgment;
 import org.springframework.messaging.handler.annotation.SendTo;
-import org.springframework.transaction.PlatformTransactionManager;
-import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
@@ -153,24 +148,7 @@ class RefusalTest extends World {
     }
   }
 
-  static class PreparingManager extends JdbcTransactionManager {
-    private static final long serialVersionUID = 1;
-
-    PreparingManager(DataSource dataSource) {
-      super(dataSource);
-    }
-
-    @Override
-    protected void prepareTransactionalConnection(
-        Connection connection, TransactionDefinition definition) {}
-  }
-
   static class Ignored {
-    @Bean
-    PlatformTransactionManager transactionManager(DataSource dataSource) {
-      return new PreparingManager(dataSource);
-    }
-
     @Bean
     ConcurrentKafkaListenerContainerFactory<String, String> kafkaListenerContainerFactory() {
       var factory = factory();
@@ -253,7 +231,6 @@ class RefusalTest extends World {
     assertThat(String.join("\n", log()))
         .contains(
             "ignores the commonErrorHandler",
-            "PreparingManager.prepareTransactionalConnection runs once",
             "session.timeout.ms does not apply",
             "spring.kafka.listener.ack-mode does not apply",
             "tenure.groups.other is ignored",

@@ -2,25 +2,41 @@ package tenure.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.junit.jupiter.params.provider.Arguments.arguments;
 
+import com.zaxxer.hikari.HikariDataSource;
+import java.sql.Connection;
+import java.sql.SQLException;
 import java.util.List;
 import java.util.Map;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
+import org.aspectj.lang.annotation.AfterReturning;
+import org.aspectj.lang.annotation.Aspect;
 import org.hibernate.engine.jdbc.connections.spi.AbstractDataSourceBasedMultiTenantConnectionProviderImpl;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.Arguments;
+import org.junit.jupiter.params.provider.MethodSource;
 import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.aop.aspectj.annotation.AspectJProxyFactory;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.context.annotation.Bean;
 import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
 import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
+import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
 import org.springframework.orm.jpa.persistenceunit.PersistenceManagedTypes;
 import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionExecution;
+import org.springframework.transaction.TransactionExecutionListener;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 import tenure.spring.TransactionTest.Scripted;
 
@@ -76,6 +92,157 @@ class TenantTest extends World {
     assertThat(notes()).containsExactly("call 3");
     awaitLog(
         "AbstractRoutingDataSource selects another database, schema or role for the key schema");
+  }
+
+  static class ReadsRouted {
+    @Bean
+    DataSource dataSource() {
+      var router =
+          new AbstractRoutingDataSource() {
+            @Override
+            protected Object determineCurrentLookupKey() {
+              return TransactionSynchronizationManager.isCurrentTransactionReadOnly();
+            }
+          };
+      router.setDefaultTargetDataSource(SHARED.getBean(DataSource.class));
+      router.setTargetDataSources(
+          Map.of(true, Routed.connect(URL.replaceAll("[^/]*$", "postgres"))));
+      router.afterPropertiesSet();
+      return new LazyConnectionDataSourceProxy(router);
+    }
+  }
+
+  @Test
+  void readsThatAreRoutedToACopyRunOnTheListenersConnection() throws Exception {
+    var context = start(Scripted.class, ReadsRouted.class, Jdbc.class);
+    var jdbc = new JdbcTemplate(context.getBean(DataSource.class));
+    var reads = new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
+    reads.setReadOnly(true);
+    context.getBean(Scripted.class).body =
+        call -> {
+          var query = "SELECT count(*) FROM account";
+          var count = reads.execute(status -> jdbc.queryForObject(query, Integer.class));
+          jdbc.update(INSERT, "call " + call + " found " + count);
+        };
+
+    send("first");
+    awaitCommitted(1);
+
+    assertThat(notes()).containsExactly("call 1 found 5");
+  }
+
+  static class TenantSource extends DelegatingDataSource {
+    TenantSource() {
+      super(SHARED.getBean(DataSource.class));
+    }
+
+    @Override
+    public Connection getConnection() throws SQLException {
+      var connection = super.getConnection();
+      connection.setClientInfo("ApplicationName", Tenants.current());
+      return connection;
+    }
+  }
+
+  static class TenantPool extends HikariDataSource {
+    @Override
+    public Connection getConnection() throws SQLException {
+      var connection = super.getConnection();
+      connection.setSchema(Tenants.current());
+      return connection;
+    }
+  }
+
+  static class TenantManager extends JdbcTransactionManager {
+    private static final long serialVersionUID = 1;
+
+    TenantManager() {
+      super(SHARED.getBean(DataSource.class));
+    }
+
+    @Override
+    protected void prepareTransactionalConnection(
+        Connection connection, TransactionDefinition definition) throws SQLException {
+      connection.setSchema(Tenants.current());
+    }
+  }
+
+  static class TenantListener implements TransactionExecutionListener {
+    @Override
+    public void afterBegin(TransactionExecution transaction, Throwable failure) {
+      JDBC.queryForList("SELECT set_config('app.tenant', ?, true)", Tenants.current());
+    }
+  }
+
+  @Aspect
+  static class TenantAspect {
+    @AfterReturning(
+        pointcut = "execution(* javax.sql.DataSource.getConnection(..))",
+        returning = "connection")
+    public void select(Connection connection) throws SQLException {
+      connection.setSchema(Tenants.current());
+    }
+  }
+
+  static Stream<Arguments> hooks() {
+    var pool = SHARED.getBean(DataSource.class);
+    var advised = new AspectJProxyFactory(new DelegatingDataSource(pool));
+    advised.addAspect(new TenantAspect());
+    var observed = new JdbcTransactionManager(pool);
+    observed.addListener(new TenantListener());
+
+    return Stream.of(
+        arguments("TenantSource.getConnection", new JdbcTransactionManager(new TenantSource())),
+        arguments(
+            "TenantPool.getConnection",
+            new JdbcTransactionManager(new DelegatingDataSource(new TenantPool()))),
+        arguments(
+            "an aspect of DataSource.getConnection",
+            new JdbcTransactionManager(advised.<DataSource>getProxy())),
+        arguments("TenantManager.prepareTransactionalConnection", new TenantManager()),
+        arguments("TenantListener.afterBegin", observed));
+  }
+
+  @ParameterizedTest
+  @MethodSource("hooks")
+  void codeThatPreparesAConnectionForItsThreadFailsTheStart(
+      String hook, PlatformTransactionManager manager) {
+    var context = child(Scripted.class);
+    context.registerBean("transactionManager", PlatformTransactionManager.class, () -> manager);
+
+    assertThatThrownBy(() -> refresh(context, "tenure.auto-startup=false"))
+        .hasStackTraceContaining(hook + " runs before each listener call")
+        .hasStackTraceContaining("tenure.uniform-connections=true");
+  }
+
+  @Test
+  void listenerSelectsItsTenantAsTheRefusalAdvises() throws Exception {
+    OBSERVER.execute("CREATE SCHEMA %s; CREATE TABLE %<s.note (text text)".formatted(name));
+    createTopics();
+    var source = new TenantSource();
+    var context = child(Scripted.class);
+    context.registerBean(
+        "transactionManager",
+        PlatformTransactionManager.class,
+        () -> new JdbcTransactionManager(source));
+    refresh(context, "tenure.uniform-connections=true");
+
+    var jdbc = new JdbcTemplate(source);
+    var transactions = new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
+    context.getBean(Scripted.class).body =
+        call ->
+            transactions.executeWithoutResult(
+                status -> {
+                  jdbc.execute("SET LOCAL search_path = " + name);
+                  jdbc.update(INSERT, "of the tenant");
+                });
+
+    send("first");
+    awaitCommitted(1);
+
+    assertThat(notes()).isEmpty();
+    assertThat(OBSERVER.queryForList("SELECT text FROM " + name + ".note", String.class))
+        .containsExactly("of the tenant");
   }
 
   static class NoResolver {

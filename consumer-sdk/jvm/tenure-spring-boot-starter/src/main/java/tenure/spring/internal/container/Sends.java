@@ -291,12 +291,9 @@ final class Sends {
   }
 
   private void publish(OutputRecord record) {
-    // Under Spring Kafka, a send outlasts the rollback of the service that made it.
     FencedTransaction.current()
-        .filter(FencedTransaction::isIndependent)
         .ifPresentOrElse(
-            transaction -> transaction.runBetweenTransactions(() -> insert(record)),
-            () -> insert(record));
+            transaction -> transaction.storeSend(() -> insert(record)), () -> insert(record));
   }
 
   private void insert(OutputRecord record) {

@@ -115,7 +115,9 @@ public final class Group {
 
   private Database findDatabase(TenureProperties properties) {
     var found = new Database(Database.manager(context, transaction.manager()));
-    found.checkOverrides(findings);
+    if (!properties.uniformConnections()) {
+      found.refuseConnectionHooks(findings);
+    }
 
     // The declared type of a bean may have hidden its listeners while the manager was created.
     TransactionEnds.watch(found.manager);

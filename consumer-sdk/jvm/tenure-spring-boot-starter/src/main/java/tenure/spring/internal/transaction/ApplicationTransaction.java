@@ -1,17 +1,13 @@
 package tenure.spring.internal.transaction;
 
 import java.util.ArrayList;
-import java.util.HashMap;
 import java.util.List;
-import java.util.Set;
 import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.support.AbstractTransactionStatus;
-import org.springframework.transaction.support.TransactionSynchronization;
-import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionSynchronizationUtils;
 import tenure.Service;
 
@@ -29,48 +25,54 @@ final class ApplicationTransaction {
           + " that exception outside the outermost @Transactional method; if that is the listener,"
           + " use its errorHandler, or avoid the failure, as with ON CONFLICT DO NOTHING";
 
+  /** PostgreSQL makes a transaction writable again only when a savepoint ends. */
+  private static final String BEGIN_READING =
+      "SAVEPOINT tenure_read_only; SET LOCAL transaction_read_only = on";
+
+  private static final String END_READING = "RELEASE tenure_read_only";
+
   final TransactionStatus status;
 
   /** Writes that follow both a commit and a rollback. */
   final List<Runnable> afterEnd = new ArrayList<>();
 
+  /** Writes that only follow a commit. */
+  final List<Runnable> afterCommit = new ArrayList<>();
+
+  final boolean isReadOnly;
+
   private final FencedTransaction fenced;
   private final FencedTransaction.@Nullable Mark start;
   private final PlatformTransactionManager manager;
   private final PersistenceContexts contexts;
-  private final DeferredCallbacks deferred;
-  private final boolean isReadOnly;
-  private final TransactionSynchronization guard;
-  private final List<TransactionSynchronization> outerCallbacks;
-  private final Set<Object> outerResources;
+  private final MethodScope scope;
 
+  private boolean isReading;
   private boolean isCompleting;
 
-  /**
-   * Begins the transaction.
-   *
-   * @param guard stays registered in place of the fenced transaction's synchronizations
-   */
+  /** Begins the transaction in a {@code scope} that has just begun. */
   ApplicationTransaction(
       FencedTransaction fenced,
       FencedTransaction.@Nullable Mark start,
       PlatformTransactionManager manager,
       TransactionDefinition definition,
       PersistenceContexts contexts,
-      DeferredCallbacks deferred,
-      TransactionSynchronization guard) {
+      MethodScope scope) {
     this.fenced = fenced;
     this.start = start;
     this.manager = manager;
     this.contexts = contexts;
-    this.deferred = deferred;
-    this.guard = guard;
+    this.scope = scope;
     isReadOnly = definition.isReadOnly();
 
     status = manager.getTransaction(definition);
-    contexts.begin(isReadOnly);
-    outerResources = Set.copyOf(TransactionSynchronizationManager.getResourceMap().keySet());
-    outerCallbacks = replaceCallbacks(List.of(guard));
+    contexts.begin(definition);
+
+    // After a failed statement, nothing can write, and the method's first statement reports that.
+    if (isReadOnly && !fenced.isAborted()) {
+      fenced.execute(BEGIN_READING);
+      isReading = true;
+    }
   }
 
   void commit() {
@@ -91,6 +93,7 @@ final class ApplicationTransaction {
         prepare();
       }
       beforeCompletion();
+      endReading();
 
       if (start != null) {
         checkCommit();
@@ -145,22 +148,28 @@ final class ApplicationTransaction {
     }
   }
 
+  /** After a failed statement, the rollback to an earlier savepoint does this. */
+  private void endReading() {
+    if (isReading && !fenced.isAborted()) {
+      isReading = false;
+      fenced.execute(END_READING);
+    }
+  }
+
   private void end(boolean isCommitted) {
+    if (isCommitted) {
+      afterEnd.addAll(afterCommit);
+    }
+
     try {
       if (!status.isCompleted()) {
         beforeCompletion();
+        endReading();
         manager.rollback(status);
       }
     } finally {
-      var callbacks =
-          replaceCallbacks(outerCallbacks).stream().filter(each -> !guard.equals(each)).toList();
-      if (!callbacks.isEmpty()) {
-        var resources = new HashMap<>(TransactionSynchronizationManager.getResourceMap());
-        resources.keySet().removeAll(outerResources);
-        resources.keySet().forEach(TransactionSynchronizationManager::unbindResourceIfPossible);
-        deferred.add(callbacks, resources, isCommitted);
-      }
-      contexts.end(!callbacks.isEmpty());
+      var hasCallbacks = scope.end(isCommitted);
+      contexts.end(hasCallbacks);
 
       if (start != null && isCommitted && !fenced.isAborted()) {
         fenced.release(start);
@@ -172,14 +181,5 @@ final class ApplicationTransaction {
 
   private static UnexpectedRollbackException unexpectedRollback() {
     return new UnexpectedRollbackException(CAUGHT_FAILURE);
-  }
-
-  private static List<TransactionSynchronization> replaceCallbacks(
-      List<TransactionSynchronization> callbacks) {
-    var previous = TransactionSynchronizationManager.getSynchronizations();
-    TransactionSynchronizationManager.clearSynchronization();
-    TransactionSynchronizationManager.initSynchronization();
-    callbacks.forEach(TransactionSynchronizationManager::registerSynchronization);
-    return previous;
   }
 }

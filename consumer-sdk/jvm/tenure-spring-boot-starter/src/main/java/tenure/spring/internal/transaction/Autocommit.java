@@ -12,6 +12,7 @@ import tenure.spring.internal.support.Proxies;
 /** Lets each statement outside the application's transactions fail alone, through a savepoint. */
 final class Autocommit {
   private static final String ACTIVE_TRANSACTION = "25001";
+  private static final String READ_ONLY_TRANSACTION = "25006";
 
   /** The SQLSTATEs of a statement that cannot run in a transaction, and of one that ends it. */
   private static final Set<String> NEEDS_NO_TRANSACTION = Set.of(ACTIVE_TRANSACTION, "2D000");
@@ -59,6 +60,14 @@ final class Autocommit {
             "a statement ends the transaction, changes its mode or cannot run in one; move it out"
                 + " of the listener");
       }
+
+      // The service would take this error for that of a standby, and report an outage.
+      if (fenced.isReading() && state.equals(READ_ONLY_TRANSACTION)) {
+        fenced.refuse(
+            "a statement writes or locks rows in a read-only transaction; remove readOnly from its"
+                + " outermost @Transactional method, or move the statement out of it");
+      }
+
       if (start != null) {
         fenced.rollBackTo(start);
       }

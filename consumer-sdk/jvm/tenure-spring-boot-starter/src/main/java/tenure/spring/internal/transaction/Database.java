@@ -10,9 +10,10 @@ import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.annotation.TransactionManagementConfigurer;
+import org.springframework.transaction.support.AbstractPlatformTransactionManager;
 import org.springframework.util.ClassUtils;
-import org.springframework.util.ReflectionUtils;
 import tenure.spring.internal.support.Findings;
 import tenure.spring.internal.support.Proxies;
 
@@ -94,23 +95,17 @@ public final class Database {
         : Optional.empty();
   }
 
-  /**
-   * Reports the manager's own methods that usually prepare a transaction for the thread's tenant.
-   */
-  public void checkOverrides(Findings findings) {
-    var names =
-        Set.of("doBegin", "prepareTransactionalConnection", "createEntityManagerForTransaction");
-    for (var method : ReflectionUtils.getAllDeclaredMethods(target.getClass())) {
-      var owner = method.getDeclaringClass();
-      if (names.contains(method.getName()) && !owner.getName().startsWith("org.springframework.")) {
-        findings.warn(
-            owner.getSimpleName()
-                + "."
-                + method.getName()
-                + " runs once before each listener call, and not for its @Transactional methods;"
-                + " move work that depends on the thread's context into those methods");
-      }
-    }
+  /** Refuses code that could prepare a listener's connection for the tenant of its thread. */
+  public void refuseConnectionHooks(Findings findings) {
+    ConnectionHooks.refuse(target, dataSource, findings);
+  }
+
+  /** Returns the timeout that the manager gives a transaction, in seconds, or -1. */
+  int timeoutOf(TransactionDefinition definition) {
+    return definition.getTimeout() == TransactionDefinition.TIMEOUT_DEFAULT
+            && target instanceof AbstractPlatformTransactionManager known
+        ? known.getDefaultTimeout()
+        : definition.getTimeout();
   }
 
   /** Whether no code of the application or of an ORM runs when the manager begins or commits. */

@@ -3,7 +3,6 @@ package tenure.spring.internal.transaction;
 import java.lang.reflect.Modifier;
 import java.sql.Connection;
 import java.util.Arrays;
-import java.util.function.Consumer;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
@@ -18,6 +17,7 @@ import org.springframework.scheduling.concurrent.ThreadPoolTaskExecutor;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.support.AbstractPlatformTransactionManager;
 import org.springframework.util.ReflectionUtils;
 import tenure.spring.internal.support.PrivateField;
 import tenure.spring.internal.support.Proxies;
@@ -53,6 +53,9 @@ public final class FenceChecks implements BeanPostProcessor {
       return proxy(
           bean,
           call -> {
+            FencedTransaction.current()
+                .filter(fenced -> isCalledByManager())
+                .ifPresent(FencedTransaction::checkManagerIsKnown);
             connections.noteConnection(name);
             var connection = (Connection) call.proceed();
             InitSql.commit(connection);
@@ -83,6 +86,12 @@ public final class FenceChecks implements BeanPostProcessor {
             || hasOtherAdvice(AopProxyUtils.getSingletonTarget(proxy)));
   }
 
+  private static boolean isCalledByManager() {
+    var manager = AbstractPlatformTransactionManager.class.getName();
+    return StackWalker.getInstance()
+        .walk(frames -> frames.anyMatch(each -> each.getClassName().equals(manager)));
+  }
+
   /** Spring has no callback for a transaction that joins another. */
   private record Joining(PlatformTransactionManager manager) implements MethodInterceptor {
     @Override
@@ -98,10 +107,7 @@ public final class FenceChecks implements BeanPostProcessor {
         if (!isCommit) {
           fenced.caught.noteRollback(status);
         }
-
-        Consumer<ApplicationTransaction> end =
-            isCommit ? ApplicationTransaction::commit : ApplicationTransaction::rollback;
-        return fenced.endOutermost(status, end) ? null : call.proceed();
+        return fenced.endOutermost(status, isCommit) ? null : call.proceed();
       }
 
       var definition =

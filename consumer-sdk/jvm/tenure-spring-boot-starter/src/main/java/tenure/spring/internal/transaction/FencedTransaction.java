@@ -6,7 +6,6 @@ import java.sql.Savepoint;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
-import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import org.postgresql.core.BaseConnection;
 import org.postgresql.core.TransactionState;
@@ -18,13 +17,13 @@ import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.jdbc.support.SQLExceptionSubclassTranslator;
 import org.springframework.transaction.CannotCreateTransactionException;
 import org.springframework.transaction.IllegalTransactionStateException;
+import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.support.DefaultTransactionDefinition;
-import org.springframework.transaction.support.SimpleTransactionStatus;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import tenure.Service;
@@ -67,13 +66,6 @@ public final class FencedTransaction implements Transaction, CallTransaction {
   /** The SQLSTATEs of a statement timeout, and of a lock timeout or {@code NOWAIT}. */
   private static final Set<String> TIMEOUTS = Set.of("57014", "55P03");
 
-  /** Stands for an outermost method whose propagation begins no transaction. */
-  private static final class NoTransaction extends SimpleTransactionStatus {
-    NoTransaction() {
-      super(false);
-    }
-  }
-
   /** A point to which the transaction can return. */
   public record Mark(Savepoint savepoint, boolean isFirst) {}
 
@@ -86,11 +78,16 @@ public final class FencedTransaction implements Transaction, CallTransaction {
   private final PersistenceContexts contexts;
   private final DeferredCallbacks deferred;
 
-  /** Replaces {@link #managed} while listeners run, so that Tenure sees their statements. */
-  private @Nullable ConnectionHolder guarded;
+  private @Nullable GuardedHolder guarded;
 
   /** The connection of {@link #guarded}, without the savepoints of {@link Autocommit}. */
   private @Nullable Connection watched;
+
+  /** This transaction's own state, while a call must not see it. */
+  private @Nullable ThreadState hidden;
+
+  /** The last outermost method that has run without a transaction. */
+  private @Nullable NoTransaction supporting;
 
   private @Nullable ApplicationTransaction application;
   private @Nullable RuntimeException failure;
@@ -215,15 +212,7 @@ public final class FencedTransaction implements Transaction, CallTransaction {
 
     watched = handlers;
     var isolating = new Autocommit(this, handlers).connection;
-    guarded =
-        new ConnectionHolder(isolating, true) {
-          @Override
-          public Connection getConnection() {
-            checkRouting();
-            return super.getConnection();
-          }
-        };
-    guarded.setSynchronizedWithTransaction(true);
+    guarded = new GuardedHolder(this, isolating);
     rebind(database.dataSource, guarded);
     contexts.bind(isolating);
   }
@@ -231,7 +220,7 @@ public final class FencedTransaction implements Transaction, CallTransaction {
   @Override
   public void afterHandler() {
     autocommitThread = null;
-    TransactionSynchronizationManager.setActualTransactionActive(true);
+    reveal();
   }
 
   @Override
@@ -264,8 +253,13 @@ public final class FencedTransaction implements Transaction, CallTransaction {
 
   public void separate(Separation separation) {
     this.separation = separation;
-    autocommitThread = separatesAll() ? Thread.currentThread() : null;
-    setApplication(null);
+
+    // Under Spring Kafka, nothing is synchronized outside the application's transactions. Otherwise
+    // MyBatis would repeat a cached result, and an event with fallbackExecution would be delayed.
+    if (separatesAll()) {
+      autocommitThread = Thread.currentThread();
+      hidden = ThreadState.take();
+    }
   }
 
   @Override
@@ -282,13 +276,21 @@ public final class FencedTransaction implements Transaction, CallTransaction {
     return Thread.currentThread().equals(autocommitThread) && application == null;
   }
 
-  /** Runs {@code write} as soon as no rollback of an application's transaction can undo it. */
-  public void runBetweenTransactions(Runnable write) {
-    if (application == null) {
-      write.run();
-    } else {
+  /** Runs the statement that stores a template's send, now or after the running transaction. */
+  public void storeSend(Runnable write) {
+    if (application != null && isIndependent()) {
+      // Under Spring Kafka, a send outlasts the rollback of the service that made it.
       application.afterEnd.add(write);
+    } else if (application != null && application.isReadOnly) {
+      application.afterCommit.add(write);
+    } else {
+      write.run();
     }
+  }
+
+  /** Whether a read-only transaction of the application runs. */
+  boolean isReading() {
+    return application != null && application.isReadOnly;
   }
 
   /** Sets what runs between the commit and its callbacks, and what runs after any try to commit. */
@@ -297,9 +299,12 @@ public final class FencedTransaction implements Transaction, CallTransaction {
     afterCallbacks = after;
   }
 
-  /** Begins a transaction of the application if it is an outermost one of this manager. */
-  Optional<TransactionStatus> beginOutermost(Object manager, TransactionDefinition definition) {
-    if (application != null || !database.target.equals(manager)) {
+  /** Begins a transaction of the application if it is an outermost one. */
+  Optional<TransactionStatus> beginOutermost(
+      PlatformTransactionManager manager, TransactionDefinition definition) {
+    // While this transaction is hidden, another manager needs a scope too. It then joins this
+    // transaction, or the scope's guard refuses it.
+    if (application != null || !(database.target.equals(manager) || separatesAll())) {
       return Optional.empty();
     }
 
@@ -312,11 +317,12 @@ public final class FencedTransaction implements Transaction, CallTransaction {
     }
 
     var joining = new DefaultTransactionDefinition(definition);
+    joining.setTimeout(database.timeoutOf(definition));
     if (separatesAll() && NEW.contains(definition.getPropagationBehavior())) {
       joining.setPropagationBehavior(TransactionDefinition.PROPAGATION_REQUIRED);
     }
     if (!BEGINNING.contains(joining.getPropagationBehavior())) {
-      return separatesAll() ? Optional.of(new NoTransaction()) : Optional.empty();
+      return separatesAll() ? Optional.of(beginWithoutTransaction(definition)) : Optional.empty();
     }
 
     checkRouting();
@@ -327,11 +333,48 @@ public final class FencedTransaction implements Transaction, CallTransaction {
             && joining.getPropagationBehavior() != TransactionDefinition.PROPAGATION_NESTED
             && !isRollbackOnly();
     var start = isSeparate ? mark() : null;
-    var begun =
-        new ApplicationTransaction(
-            this, start, database.target, joining, contexts, deferred, new SuspensionGuard());
-    setApplication(begun);
-    return Optional.of(begun.status);
+    var scope = new MethodScope(joining, deferred, new SuspensionGuard());
+    try {
+      application = new ApplicationTransaction(this, start, manager, joining, contexts, scope);
+    } catch (RuntimeException error) {
+      scope.end(false);
+      throw error;
+    }
+
+    // JdbcTemplate, MyBatis and TransactionAwareDataSourceProxy limit their statements by it.
+    if (guarded != null && joining.getTimeout() != TransactionDefinition.TIMEOUT_DEFAULT) {
+      guarded.setTimeoutInSeconds(joining.getTimeout());
+    }
+    return Optional.of(application.status);
+  }
+
+  private NoTransaction beginWithoutTransaction(TransactionDefinition definition) {
+    if (TransactionSynchronizationManager.isSynchronizationActive()) {
+      return new NoTransaction(null, definition.isReadOnly());
+    }
+
+    var scope = new MethodScope(definition, deferred, null);
+    supporting = new NoTransaction(scope, definition.isReadOnly());
+    return supporting;
+  }
+
+  /** Refuses a manager without a proxy, which would run its callbacks before the commit. */
+  void checkManagerIsKnown() {
+    if (isBetweenTransactions() && !TransactionSynchronizationManager.isActualTransactionActive()) {
+      refuse(
+          "a transaction manager that is no bean cannot take part in the listener's transaction;"
+              + " use the application's manager, or move the work to a before step or after the"
+              + " commit");
+    }
+  }
+
+  /** Runs one of Tenure's statements during a call, and fails the attempt if that fails. */
+  void execute(String sql) {
+    try (var statement = Objects.requireNonNull(watched).createStatement()) {
+      statement.execute(sql);
+    } catch (SQLException error) {
+      throw fail(new UncategorizedSQLException("a transaction of the listener", sql, error));
+    }
   }
 
   public Mark mark() {
@@ -435,8 +478,9 @@ public final class FencedTransaction implements Transaction, CallTransaction {
   }
 
   /** Ends the outermost transaction of the application, or returns false for any other. */
-  boolean endOutermost(Object ending, Consumer<ApplicationTransaction> end) {
-    if (ending instanceof NoTransaction) {
+  boolean endOutermost(Object ending, boolean isCommit) {
+    if (ending instanceof NoTransaction none) {
+      none.end(isCommit);
       return true;
     }
 
@@ -446,9 +490,16 @@ public final class FencedTransaction implements Transaction, CallTransaction {
     }
 
     try {
-      end.accept(outermost);
+      if (isCommit) {
+        outermost.commit();
+      } else {
+        outermost.rollback();
+      }
     } finally {
-      setApplication(null);
+      application = null;
+      if (guarded != null) {
+        guarded.clearTimeout();
+      }
       outermost.afterEnd.forEach(Runnable::run);
     }
     return true;
@@ -558,25 +609,30 @@ public final class FencedTransaction implements Transaction, CallTransaction {
   public void rollback() {
     try {
       if (application != null) {
-        endOutermost(application.status, ApplicationTransaction::rollback);
+        endOutermost(application.status, false);
       }
     } catch (RuntimeException error) {
       LOG.debug("cannot roll back a transaction that the listener has left open", error);
     }
 
+    reveal();
     if (!status.isCompleted()) {
       restoreResources();
       database.manager.rollback(status);
     }
   }
 
-  private void setApplication(@Nullable ApplicationTransaction application) {
-    this.application = application;
+  /** Gives the thread this transaction's state again, which its manager needs to end it. */
+  private void reveal() {
+    // The listener may have left the scope open, with resources that are bound to this thread.
+    if (supporting != null) {
+      supporting.end(false);
+      supporting = null;
+    }
 
-    // An event with fallbackExecution must run at once. After the commit, JPA would drop its
-    // writes.
-    if (isIndependent()) {
-      TransactionSynchronizationManager.setActualTransactionActive(!isBetweenTransactions());
+    if (hidden != null) {
+      hidden.install();
+      hidden = null;
     }
   }
 

@@ -22,6 +22,7 @@ import org.springframework.orm.jpa.EntityManagerFactoryUtils;
 import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.transaction.CannotCreateTransactionException;
+import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.support.DefaultTransactionDefinition;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import tenure.spring.internal.support.Proxies;
@@ -101,19 +102,23 @@ final class HibernateSessions implements PersistenceContexts {
   }
 
   @Override
-  public void begin(boolean isReadOnly) {
+  public void begin(TransactionDefinition definition) {
+    // The dialect would apply the other attributes to the connection, whose transaction has begun.
+    var limited = new DefaultTransactionDefinition();
+    limited.setTimeout(definition.getTimeout());
+
     var session = open();
     try {
-      opener.dialect.beginTransaction(session, new DefaultTransactionDefinition());
+      opener.dialect.beginTransaction(session, limited);
     } catch (SQLException error) {
       throw new CannotCreateTransactionException("cannot begin a JPA transaction", error);
     }
 
-    if (isReadOnly) {
+    if (definition.isReadOnly()) {
       session.setDefaultReadOnly(true);
       session.setHibernateFlushMode(FlushMode.MANUAL);
     }
-    mayHaveWritten |= !isReadOnly;
+    mayHaveWritten |= !definition.isReadOnly();
     current = session;
   }
 

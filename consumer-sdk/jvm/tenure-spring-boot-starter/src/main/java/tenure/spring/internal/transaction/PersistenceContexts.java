@@ -1,6 +1,7 @@
 package tenure.spring.internal.transaction;
 
 import java.sql.Connection;
+import org.springframework.transaction.TransactionDefinition;
 
 /** The JPA persistence contexts of one fenced transaction. */
 interface PersistenceContexts {
@@ -22,7 +23,7 @@ interface PersistenceContexts {
   default void unbind() {}
 
   /** Opens the context of an application transaction. */
-  default void begin(boolean isReadOnly) {}
+  default void begin(TransactionDefinition definition) {}
 
   /** Writes everything that the commit of the open context would write. */
   default void flush() {}

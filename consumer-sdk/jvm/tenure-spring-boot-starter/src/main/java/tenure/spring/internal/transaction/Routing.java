@@ -11,6 +11,7 @@ import org.jspecify.annotations.Nullable;
 import org.springframework.jdbc.UncategorizedSQLException;
 import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
 import org.springframework.transaction.IllegalTransactionStateException;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.ReflectionUtils;
 import tenure.spring.internal.support.Proxies;
 
@@ -59,7 +60,7 @@ public final class Routing {
       return Optional.empty();
     }
 
-    var selected = target(router);
+    var selected = targetForWrites(router);
     if (selected.equals(fenced) || identity(selected).hasDataOf(identity(fenced))) {
       return Optional.empty();
     }
@@ -93,6 +94,17 @@ public final class Routing {
       return identity;
     } catch (SQLException error) {
       throw new UncategorizedSQLException("identifying a routing target", IDENTIFY, error);
+    }
+  }
+
+  /** Any copy that a router selects for reads has the data of this target. */
+  private static DataSource targetForWrites(DataSource dataSource) {
+    var isReadOnly = TransactionSynchronizationManager.isCurrentTransactionReadOnly();
+    TransactionSynchronizationManager.setCurrentTransactionReadOnly(false);
+    try {
+      return target(dataSource);
+    } finally {
+      TransactionSynchronizationManager.setCurrentTransactionReadOnly(isReadOnly);
     }
   }
 

@@ -62,6 +62,9 @@ fn add_topic(plan: &mut Plan, input: &mut Reader<'_>) {
     let takes_batches = input.flag();
     let shares = input.optional::<u8>().map(|shares| shares == 1);
     plan.add_topic(name, conditions, takes_batches, shares, input.optional());
+    if let Some(count) = input.optional() {
+        plan.set_parallel_keys(count);
+    }
     if let Some(deadline_ms) = input.optional() {
         plan.set_deadline(Duration::from_millis(deadline_ms));
     }

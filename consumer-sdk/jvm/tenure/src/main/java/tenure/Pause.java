@@ -3,15 +3,17 @@ package tenure;
 import java.time.Duration;
 
 /**
- * Makes a partition wait: the handler's writes are rolled back, and its record comes again after a
+ * Makes a record wait, in order: the handler's writes are rolled back, and it comes again after a
  * delay.
  *
- * <p>Unlike with {@link RetryAfter}, no later record overtakes it. It does not count as a failure.
+ * <p>With {@link Topic#parallelKeys}, and in a {@code before} step, only the later records of its
+ * key wait for it. Otherwise its partition does. A pause never counts as an attempt or as a
+ * failure.
  */
 public class Pause extends RuntimeException {
   private static final long serialVersionUID = 1;
 
-  /** How long the partition waits. */
+  /** How long the record waits. */
   private final Duration delay;
 
   /** Operators see {@code reason} meanwhile. With a negative delay, the record comes at once. */
@@ -20,7 +22,7 @@ public class Pause extends RuntimeException {
     this.delay = delay.isNegative() ? Duration.ZERO : delay;
   }
 
-  /** Returns how long the partition waits. */
+  /** Returns how long the record waits. */
   public Duration delay() {
     return delay;
   }

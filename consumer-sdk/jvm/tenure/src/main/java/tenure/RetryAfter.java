@@ -7,6 +7,9 @@ import java.time.Duration;
  *
  * <p>The partition continues, so later records of the key overtake this one. At the attempt {@code
  * attempts-max} it becomes a dead letter instead.
+ *
+ * <p>Without a database, the record waits in order, as with {@link Pause}, and a new owner counts
+ * its attempts from the start. Without a dead-letter topic, it keeps waiting after the last one.
  */
 public class RetryAfter extends RuntimeException {
   private static final long serialVersionUID = 1;

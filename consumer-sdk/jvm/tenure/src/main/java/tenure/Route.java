@@ -22,7 +22,7 @@ record Route(Topic<?> topic, boolean takesBatches, BatchHandler<@Nullable Object
   void write(WireWriter out) {
     out.text(topic.name).pairs(topic.headers).pairs(topic.fields).flag(takesBatches);
     out.integer(topic.shares == null ? -1 : Boolean.compare(topic.shares, false));
-    out.integer(topic.concurrency).integer(topic.deadlineMs);
+    out.integer(topic.concurrency).integer(topic.parallelKeys).integer(topic.deadlineMs);
     out.flag(topic.decoder instanceof OptionalDecoder);
   }
 

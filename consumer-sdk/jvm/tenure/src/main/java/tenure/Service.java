@@ -131,8 +131,8 @@ public final class Service implements AutoCloseable {
   }
 
   /**
-   * Calls {@code handler} for each message, in order within a partition, and each in its own
-   * transaction.
+   * Calls {@code handler} for each message, each in its own transaction. The order is that of the
+   * partition, or with {@link Topic#parallelKeys} that of the key.
    */
   public <T extends @Nullable Object> Service on(Topic<T> topic, Handler<T> handler) {
     Objects.requireNonNull(handler, "handler");

@@ -27,6 +27,7 @@ public final class Topic<T extends @Nullable Object> {
   @Nullable Boolean shares;
   @Nullable BeforeStep<?, ?> step;
   int concurrency = -1;
+  int parallelKeys = -1;
   int deadlineMs = -1;
 
   private Topic(String name, Decoder<?> decoder) {
@@ -96,6 +97,28 @@ public final class Topic<T extends @Nullable Object> {
     return copy;
   }
 
+  /**
+   * Lets up to {@code count} calls of this handler run at once in this process, each for another
+   * key. Default: calls follow the order of their partition.
+   *
+   * <p>The records of a key stay in order, and records without a key are independent. A record that
+   * fails, pauses or is slow holds up only its key. Each call has its own transaction, so keys that
+   * share a row must lock it. The start fails for a batch handler, shared transactions, and an
+   * isolation level above {@code READ COMMITTED}.
+   *
+   * @param count from 1 to 10,000, and the same for all handlers of the topic
+   */
+  public Topic<T> parallelKeys(int count) {
+    if (count < 1 || count > CONCURRENCY_MAX) {
+      throw new IllegalArgumentException(
+          "parallelKeys must be from 1 to " + CONCURRENCY_MAX + ", not " + count);
+    }
+
+    Topic<T> copy = copy();
+    copy.parallelKeys = count;
+    return copy;
+  }
+
   /** Runs {@code step} for up to 16 messages at once. */
   public <B extends @Nullable Object> Topic<Prepared<T, B>> before(BeforeStep<T, B> step) {
     return before(step, CONCURRENCY_DEFAULT);
@@ -129,6 +152,7 @@ public final class Topic<T extends @Nullable Object> {
     copy.shares = shares;
     copy.step = step;
     copy.concurrency = concurrency;
+    copy.parallelKeys = parallelKeys;
     copy.deadlineMs = deadlineMs;
     return copy;
   }

@@ -34,8 +34,12 @@ final class Broker {
   }
 
   static void send(String topic, String... values) throws Exception {
+    sendWithKey(topic, "key", values);
+  }
+
+  static void sendWithKey(String topic, String key, String... values) throws Exception {
     for (String value : values) {
-      PRODUCER.send(new ProducerRecord<>(topic, "key", value)).get();
+      PRODUCER.send(new ProducerRecord<>(topic, key, value)).get();
     }
   }
 

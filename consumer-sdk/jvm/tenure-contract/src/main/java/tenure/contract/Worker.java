@@ -87,6 +87,11 @@ public final class Worker {
     Decoder<Script> json = Decoder.json(Script.class);
     Topic<Script> topic = Topic.of(name, record -> outside(json.decode(record), "decoder"));
 
+    String keyCount = System.getenv("CONTRACT_PARALLEL_KEYS");
+    if (keyCount != null) {
+      topic = topic.parallelKeys(Integer.parseInt(keyCount));
+    }
+
     String concurrency = System.getenv("STEPS");
     if (concurrency == null) {
       register(service, topic, script -> script);

@@ -57,7 +57,11 @@ public @interface TenureListener {
    */
   String containerFactory() default "";
 
-  /** Consumer properties, each as {@code name=value}, that override those of the factory. */
+  /**
+   * Consumer properties, each as {@code name=value}, that override those of the factory. With
+   * {@code tenure.parallel-keys=16}, up to 16 calls run at once, each for another key, whatever the
+   * {@link #concurrency} is.
+   */
   String[] properties() default {};
 
   /** A {@code RecordFilterStrategy} bean, or its name, that overrides that of the factory. */

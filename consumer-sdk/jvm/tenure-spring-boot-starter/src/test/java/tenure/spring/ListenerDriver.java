@@ -123,7 +123,12 @@ final class ListenerDriver implements Driver {
   private ConcurrentKafkaListenerContainerFactory<String, Script> factory(Worker worker) {
     Map<String, Object> properties =
         Map.of(
-            "bootstrap.servers", System.getenv("KAFKA_BOOTSTRAP"), "auto.offset.reset", "earliest");
+            "bootstrap.servers",
+            System.getenv("KAFKA_BOOTSTRAP"),
+            "auto.offset.reset",
+            "earliest",
+            "tenure.parallel-keys",
+            System.getenv().getOrDefault("CONTRACT_PARALLEL_KEYS", ""));
     Supplier<Deserializer<Script>> values = () -> (topic, bytes) -> decode(worker, topic, bytes);
 
     var factory = new ConcurrentKafkaListenerContainerFactory<String, Script>();

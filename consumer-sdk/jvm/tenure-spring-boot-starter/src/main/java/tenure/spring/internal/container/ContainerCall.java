@@ -39,7 +39,7 @@ import tenure.spring.internal.transaction.OtherConnections;
  *   <tr><td>That Spring Kafka would not have had<td>Tenure splits the batch, or retries
  *   <tr><td>Without an error handler<td>A dead letter for invalid data; otherwise Tenure retries
  *   <tr><td>Of several records<td>Tenure splits the batch
- *   <tr><td>The error handler backs off<td>The partition pauses
+ *   <tr><td>The error handler backs off<td>The partition pauses, or with parallel keys the key
  *   <tr><td>The error handler keeps the record<td>Tenure retries
  *   <tr><td>The error handler recovers<td>The recoverer's writes commit with the offset, and so
  *       does what a listener without a transaction has completed
@@ -109,7 +109,15 @@ public final class ContainerCall {
       attempt();
       container.retries().forget(records);
     } catch (Exception error) {
-      throw acknowledgment.nacked().map(nack -> afterNack(nack, error)).orElse(error);
+      var failure = acknowledgment.nacked().map(nack -> afterNack(nack, error)).orElse(error);
+
+      // With parallel keys, no later record would replace the state of one that has ended so.
+      var hasEnded =
+          Rejections.decision(failure).filter(each -> !(each instanceof Pause)).isPresent();
+      if (hasEnded && container.parallelKeys().isPresent()) {
+        container.retries().forget(records);
+      }
+      throw failure;
     } finally {
       acknowledgment.end();
       CURRENT.remove();

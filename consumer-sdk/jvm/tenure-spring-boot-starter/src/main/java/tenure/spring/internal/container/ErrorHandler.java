@@ -21,7 +21,7 @@ final class ErrorHandler {
   private final HandlerCall.EntryPoint entryPoint;
   private final List<FailureTracker> trackers = new ArrayList<>();
 
-  /** What the handler knows of one partition, between two of its calls. */
+  /** What the handler knows of a failing record, between two of its calls. */
   static final class Counts {
     private final IdentityHashMap<Map<Thread, Object>, Object> states = new IdentityHashMap<>();
   }
@@ -61,7 +61,7 @@ final class ErrorHandler {
         .collect(Collectors.toSet());
   }
 
-  /** Lends a partition's state to this thread. */
+  /** Lends a record's state to this thread. */
   private <T> T with(Counts counts, Supplier<T> call) {
     var thread = Thread.currentThread();
     synchronized (counts.states) {

@@ -87,6 +87,7 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
   private record Setup(
       Description description,
       boolean hasDatabase,
+      Optional<Integer> parallelKeys,
       Findings findings,
       Optional<Deserializers> deserializers,
       ConsumerInterceptors interceptors,
@@ -165,6 +166,11 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
   }
 
   @Override
+  public Optional<Integer> parallelKeys() {
+    return setup.get().parallelKeys();
+  }
+
+  @Override
   public boolean hasErrorHandler() {
     return retries().hasErrorHandler();
   }
@@ -191,7 +197,8 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
   public void addTo(Outputs outputs) {
     var step = listener.step();
     for (var name : description().topics()) {
-      var topic = description().transaction().limit(Topic.of(name, this::decode));
+      var limited = description().transaction().limit(Topic.of(name, this::decode));
+      var topic = parallelKeys().map(limited::parallelKeys).orElse(limited);
       if (step.isEmpty()) {
         subscribe(outputs, topic, message -> new Input(message, message.value(), null));
       } else {
@@ -457,13 +464,16 @@ public abstract class ListenerContainer extends ConcurrentMessageListenerContain
     var interceptors =
         new ConsumerInterceptors(description.consumerProperties(), description.group(), findings);
 
+    var parallelKeys = ParallelKeys.of(description.consumerProperties(), takesBatches(), findings);
+
     return new Setup(
         description,
         hasDatabase,
+        parallelKeys,
         findings,
         deserializers,
         interceptors,
-        new Retries(handler.orElse(null)),
+        new Retries(handler.orElse(null), parallelKeys.isPresent()),
         Tracing.of(context));
   }
 

@@ -2,26 +2,22 @@ package tenure.spring.internal.container;
 
 import java.time.Duration;
 import java.util.List;
-import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
-import org.apache.kafka.common.TopicPartition;
 import org.jspecify.annotations.Nullable;
 import tenure.Pause;
 import tenure.Reject;
-import tenure.spring.internal.kafka.Records;
 
 /**
- * The record of each partition of a container that is being retried. As under Spring Kafka, a new
- * owner counts its attempts from the start.
+ * The records of a container that are being retried. As under Spring Kafka, a new owner counts
+ * their attempts from the start.
  */
 final class Retries {
   private final @Nullable ErrorHandler handler;
-  private final Map<TopicPartition, ErrorHandler.Counts> counts = new ConcurrentHashMap<>();
-  private final Map<TopicPartition, Hold> holds = new ConcurrentHashMap<>();
-  private final Map<TopicPartition, Unhandled> unhandled = new ConcurrentHashMap<>();
+  private final RetryStates<ErrorHandler.Counts> counts;
+  private final RetryStates<Hold> holds;
+  private final RetryStates<Unhandled> unhandled;
 
   /** How often a record has failed in the same way, in a container without an error handler. */
   private record Unhandled(long offset, Class<?> type, int count) {}
@@ -29,8 +25,11 @@ final class Retries {
   /** A record that must not be delivered before {@code dueNanos}. */
   private record Hold(long offset, long dueNanos, String reason) {}
 
-  Retries(@Nullable ErrorHandler handler) {
+  Retries(@Nullable ErrorHandler handler, boolean hasParallelKeys) {
     this.handler = handler;
+    counts = new RetryStates<>(hasParallelKeys);
+    holds = new RetryStates<>(hasParallelKeys);
+    unhandled = new RetryStates<>(hasParallelKeys);
   }
 
   /** Tenure halves a rejected batch, and stores no dead letter for more than one record. */
@@ -49,7 +48,7 @@ final class Retries {
   /** Throws unless the listener may take these records now, and together. */
   void checkDue(List<ConsumerRecord<Object, Object>> records) {
     for (var record : records) {
-      var hold = holds.get(Records.partitionOf(record));
+      var hold = holds.get(record);
       if (hold == null || hold.offset() != record.offset()) {
         continue;
       }
@@ -59,7 +58,7 @@ final class Retries {
         throw postpone(records, record, remaining, hold.reason());
       }
       // The error handler counts only the failures of single records.
-      if (records.size() > 1 && counts.containsKey(Records.partitionOf(record))) {
+      if (records.size() > 1 && counts.get(record) != null) {
         throw split();
       }
     }
@@ -72,44 +71,45 @@ final class Retries {
       Duration delay,
       String reason) {
     var hold = new Hold(record.offset(), System.nanoTime() + delay.toNanos(), reason);
-    holds.put(Records.partitionOf(record), hold);
+    holds.put(record, hold);
     return postpone(records, record, delay, reason);
   }
 
   HandlerCall.Outcome handle(
       ListenerContainer container, ConsumerRecord<?, ?> record, Exception error) {
-    var known =
-        counts.computeIfAbsent(Records.partitionOf(record), any -> new ErrorHandler.Counts());
+    var known = Objects.requireNonNullElseGet(counts.get(record), ErrorHandler.Counts::new);
+    counts.put(record, known);
     return Objects.requireNonNull(handler).handle(container, record, error, known);
   }
 
   /** Counts as Spring Kafka's implicit handler does, which starts again for another exception. */
   void countUnhandled(ConsumerRecord<?, ?> record, Exception error) {
-    var partition = Records.partitionOf(record);
-    var last = unhandled.get(partition);
+    var last = unhandled.get(record);
     var count = last != null && last.type() == error.getClass() ? attempt(record) : 1;
-    unhandled.put(partition, new Unhandled(record.offset(), error.getClass(), count));
+    unhandled.put(record, new Unhandled(record.offset(), error.getClass(), count));
   }
 
   /** Returns the number of a record's next delivery, from 1. */
   int attempt(ConsumerRecord<?, ?> record) {
     if (handler == null) {
-      var last = unhandled.get(Records.partitionOf(record));
+      var last = unhandled.get(record);
       return last != null && last.offset() == record.offset() ? last.count() + 1 : 1;
     }
 
-    var known = counts.get(Records.partitionOf(record));
+    var known = counts.get(record);
     return known == null ? 1 : handler.attempt(record, known);
   }
 
   void forget(List<ConsumerRecord<Object, Object>> records) {
     for (var record : records) {
-      var partition = Records.partitionOf(record);
-      counts.remove(partition);
-      unhandled.remove(partition);
+      counts.remove(record);
+      unhandled.remove(record);
+
       // The records before a held one commit first.
-      holds.computeIfPresent(
-          partition, (any, hold) -> hold.offset() > record.offset() ? hold : null);
+      var hold = holds.get(record);
+      if (hold != null && hold.offset() <= record.offset()) {
+        holds.remove(record);
+      }
     }
   }
 

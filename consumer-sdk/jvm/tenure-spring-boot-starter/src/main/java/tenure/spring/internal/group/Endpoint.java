@@ -2,6 +2,7 @@ package tenure.spring.internal.group;
 
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import tenure.spring.internal.transaction.ListenerTransaction;
 
@@ -46,6 +47,9 @@ public interface Endpoint {
 
   /** Takes effect at the next {@link Services#refresh}. */
   void setEnabled(boolean isEnabled);
+
+  /** Returns how many of its keys may run at once, if it has requested that. */
+  Optional<Integer> parallelKeys();
 
   boolean hasErrorHandler();
 

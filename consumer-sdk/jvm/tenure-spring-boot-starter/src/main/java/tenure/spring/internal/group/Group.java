@@ -22,9 +22,11 @@ import org.springframework.dao.DataAccessResourceFailureException;
 import org.springframework.dao.TransientDataAccessException;
 import org.springframework.jdbc.core.ConnectionCallback;
 import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.transaction.TransactionDefinition;
 import tenure.Service;
 import tenure.spring.TenureProperties;
 import tenure.spring.internal.group.Endpoint.Description;
+import tenure.spring.internal.kafka.ClientProperties;
 import tenure.spring.internal.kafka.KafkaClient;
 import tenure.spring.internal.kafka.KafkaGroups;
 import tenure.spring.internal.kafka.ProducerSettings;
@@ -105,6 +107,7 @@ public final class Group {
             .map(Description::transaction)
             .reduce(ListenerTransaction::merge)
             .orElseThrow();
+    checkIsolation();
     if (NoDatabase.isRequested(context, name)) {
       database = Optional.empty();
       prepareWithoutDatabase();
@@ -332,7 +335,10 @@ public final class Group {
   private static void limitCalls(Service service, List<Endpoint> included) {
     for (var endpoint : included) {
       var listener = endpoint.description();
-      if (listener.kind() == Endpoint.Kind.KAFKA_LISTENER) {
+      var parallelKeys = endpoint.parallelKeys();
+      if (parallelKeys.isPresent()) {
+        service.limitCalls(parallelKeys.get(), listener.topics());
+      } else if (listener.kind() == Endpoint.Kind.KAFKA_LISTENER) {
         service.limitCalls(listener.concurrency(), listener.topics());
       } else if (listener.concurrency() > 1) {
         service.limitCalls(Integer.MAX_VALUE, listener.topics());
@@ -348,6 +354,16 @@ public final class Group {
     if (own.map(Endpoint::startsAutomatically).distinct().count() > 1) {
       findings.refuse("its listeners must agree on autoStartup, or have different groups");
     }
+  }
+
+  /** The service's own check at the start sees only the level of the pool. */
+  private void checkIsolation() {
+    findings.refuseIf(
+        transaction.isolation() > TransactionDefinition.ISOLATION_READ_COMMITTED
+            && endpoints.stream().anyMatch(each -> each.parallelKeys().isPresent()),
+        ClientProperties.PARALLEL_KEYS
+            + " needs READ_COMMITTED, because a replaced owner could commit from an older snapshot;"
+            + " remove the isolation of @Transactional, and lock the rows that keys share");
   }
 
   private void checkSettings() {

@@ -5,6 +5,9 @@ import tenure.spring.internal.support.Classification;
 
 /** The treatment of every property of Kafka's consumer and producer. */
 public final class ClientProperties {
+  /** Tenure's own option of a listener, which neither a client nor the other listeners get. */
+  public static final String PARALLEL_KEYS = "tenure.parallel-keys";
+
   /** The starter applies these itself. */
   private static final String BY_STARTER =
 """

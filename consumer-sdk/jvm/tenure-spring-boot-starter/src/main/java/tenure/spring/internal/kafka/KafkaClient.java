@@ -70,7 +70,7 @@ public final class KafkaClient {
           var isDefined =
               ConsumerConfig.configNames().contains(name)
                   || name.equals(AbstractConfig.CONFIG_PROVIDERS_CONFIG)
-                  || name.startsWith("tenure.");
+                  || (name.startsWith("tenure.") && !name.equals(ClientProperties.PARALLEL_KEYS));
           var isUnused =
               (name.startsWith("ssl.") && !protocol.contains("SSL"))
                   || (name.startsWith("sasl.") && !protocol.contains("SASL"));

@@ -11,7 +11,7 @@ use tenure_host::{Command, Failure, Reply};
 
 use crate::message::{Message, Topic, bytes};
 
-/// The message, a decision with its delay in seconds, and the code, detail and routine of a database error.
+/// The message, a decision or a pause with its delay in seconds, and the code, detail and routine of a database error.
 type Described = (String, Option<(String, f64)>, Option<String>, Option<String>, Option<String>);
 
 /// What a decoder returned, until it is taken.
@@ -256,13 +256,15 @@ pub(crate) fn decisive(diagnoses: Vec<(Option<String>, Option<String>, Option<St
 fn failure((message, decision, code, detail, routine): Described) -> Failure {
     let mut failure = Failure::default();
     failure.message = message;
-    failure.decision = decision.map(|(kind, seconds)| match kind.as_str() {
-        "defer" => {
-            Decision::Defer(Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX))
+    if let Some((kind, seconds)) = decision {
+        let delay = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX);
+        match kind.as_str() {
+            "pause" => failure.pause_ms = Some(delay.as_millis().try_into().unwrap_or(u32::MAX)),
+            "defer" => failure.decision = Some(Decision::Defer(delay)),
+            "skip" => failure.decision = Some(Decision::Skip),
+            _ => failure.decision = Some(Decision::Reject),
         }
-        "skip" => Decision::Skip,
-        _ => Decision::Reject,
-    });
+    }
     failure.code = code;
     failure.detail = detail.map(Into::into);
     failure.routine = routine.map(Into::into);

@@ -54,6 +54,10 @@ impl Plan {
         self.0.add_topic(name, conditions, takes_batches, shares, concurrency);
     }
 
+    fn set_parallel_keys(&mut self, count: u16) {
+        self.0.set_parallel_keys(count);
+    }
+
     fn accept_tombstones(&mut self) {
         self.0.accept_tombstones();
     }

@@ -21,7 +21,7 @@ propagators write.
 """
 
 from ._effects import after_commit
-from ._errors import LockLost, Reject, RetryAfter, Skip
+from ._errors import LockLost, Pause, Reject, RetryAfter, Skip
 from ._letters import DeadLetter, RetryReport
 from ._lock import Lease, lock
 from ._middleware import Invocation
@@ -37,6 +37,7 @@ __all__ = [
     "Lease",
     "LockLost",
     "Message",
+    "Pause",
     "Reject",
     "RetryAfter",
     "RetryReport",

@@ -56,11 +56,12 @@ class Dispatcher:
             lane = self._lanes.pop(call.lane, None) or self._new_lane(call)
             if call.kind == "close":
                 lane.close(call)
-                self._closing = [each for each in [*self._closing, lane] if not each.has_ended]
+                self._closing.append(lane)
             else:
                 lane.submit(call)
                 self._lanes[call.lane] = lane
 
+        self._closing = [lane for lane in self._closing if not lane.has_ended]
         if not self._host.is_running():
             self._ended.set()
 

@@ -32,9 +32,9 @@ def after_commit(callback: Callable[[], object]) -> None:
     only logged. It may be async if the handler is.
 
     Callbacks run in the order of the records, and every partition of their transaction waits for
-    them. On PostgreSQL, the partitions continue once one callback has run for 10 s; the remaining
-    callbacks then run late, out of order. The Django callbacks of one handler call count as one,
-    and precede those of `tenure.after_commit`.
+    them; with `parallel_keys`, only their key does. On PostgreSQL, that wait ends once one callback
+    has run for 10 s; the remaining callbacks then run late, out of order. The Django callbacks of
+    one handler call count as one, and precede those of `tenure.after_commit`.
     """
     effects = current.get()
     if effects is None or not effects.is_running:

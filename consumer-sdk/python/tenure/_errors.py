@@ -23,22 +23,39 @@ class Reject(Exception):
 class RetryAfter(Exception):
     """Defers a record: its writes are rolled back, and it is handled again after `delay`.
 
-    `delay` is a timedelta or a number of seconds. The partition continues, so later records of
-    the key overtake this one. At the attempt `attempts_max` it becomes a dead letter instead.
-    With a negative delay, the record is due at once.
+    `delay` is a timedelta or a number of seconds. With a negative one, the record is due at once.
+    At the attempt `attempts_max` it becomes a dead letter instead.
+
+    With a database, the partition continues, so later records of the key overtake this one.
+    Without one, the record waits as after a `Pause`, which never ends without `dead_letter_topic`.
     """
 
     def __init__(self, delay: float | timedelta, reason: str = "") -> None:
         super().__init__(delay, reason)
-        seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
-        # NaN satisfies neither comparison.
-        if not isinstance(seconds, int | float) or not (seconds >= 0 or seconds < 0):
-            raise ValueError(f"the delay must be a timedelta or a number of seconds, not {delay!r}")
-        self.seconds = max(seconds, 0)
+        self.seconds = _seconds(delay)
         self.reason = reason
 
     def __str__(self) -> str:
         return str(self.reason) or f"retry after {self.seconds:g} s"
+
+
+class Pause(Exception):
+    """Makes a record wait in order: its writes are rolled back, and it comes again after `delay`.
+
+    `delay` is a timedelta or a number of seconds, and operators see `reason` meanwhile. A pause
+    counts neither as an attempt nor as a failure.
+
+    From a `before` step or a handler with `parallel_keys`, it holds up only the later records of
+    its key. From a decoder or any other handler, it holds up the partition.
+    """
+
+    def __init__(self, delay: float | timedelta, reason: str = "") -> None:
+        super().__init__(delay, reason)
+        self.seconds = _seconds(delay)
+        self.reason = reason
+
+    def __str__(self) -> str:
+        return str(self.reason) or f"pause for {self.seconds:g} s"
 
 
 class Skip(Exception):
@@ -65,6 +82,14 @@ class StatementError(NamedTuple):
     error: Exception
 
 
+def _seconds(delay: float | timedelta) -> float:
+    seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+    # NaN satisfies neither comparison.
+    if not isinstance(seconds, int | float) or not (seconds >= 0 or seconds < 0):
+        raise ValueError(f"the delay must be a timedelta or a number of seconds, not {delay!r}")
+    return max(seconds, 0)
+
+
 def causes(error: BaseException) -> list[BaseException]:
     """Returns an exception and those that led to it, even if they are hidden by `from None`."""
     found = [error]
@@ -84,12 +109,14 @@ def ungroup(error: BaseException) -> BaseException:
 
 
 def _finality(error: BaseException) -> int:
-    kinds = enumerate((RetryAfter, Reject, Skip), start=1)
+    kinds = enumerate((Pause, RetryAfter, Reject, Skip), start=1)
     return next((rank for rank, kind in kinds if isinstance(error, kind)), 0)
 
 
 def decision_of(error: BaseException) -> tuple[str, float] | None:
     """Returns what an exception requests for its record, and after how many seconds."""
+    if isinstance(error, Pause):
+        return "pause", error.seconds
     if isinstance(error, RetryAfter):
         return "defer", error.seconds
     if isinstance(error, Reject):
@@ -101,7 +128,7 @@ def describe(error: BaseException, code: str | None) -> str:
     """Returns one line of valid UTF-8."""
     # Unlike str(), this tolerates a `__str__` that raises.
     text = str(traceback.TracebackException(type(error), error, None, limit=0))
-    if not isinstance(error, Reject | RetryAfter | Error) or not text:
+    if not isinstance(error, Reject | RetryAfter | Pause | Error) or not text:
         # SQLAlchemy puts its notes, such as one on autoflush, before the cause.
         for note in notes if isinstance(notes := vars(error).get("detail"), list) else ():
             text = text.removeprefix(f"({note})\n")

@@ -239,7 +239,7 @@ class Lane:
         await self._program.driver.after_user_code()
 
     async def _decode(self, call: Call) -> None:
-        """Decodes up to the first error that is no decision about its record."""
+        """Decodes up to the first error that makes the partition wait."""
         route = self._program.routes[call.route]
         inputs: Sequence[Any] = call.undecoded() if route.decoder else call.payloads()
         values: list[object] = []
@@ -255,7 +255,7 @@ class Lane:
                 self._exit_if_forked(error)
                 values.append(None)
                 _, decision, *_ = failures[index] = self._describe(call, error)
-                if not decision:
+                if not decision or decision[0] == "pause":
                     break
             if self._is_closing:
                 break

@@ -42,7 +42,10 @@ class Message(Generic[_T, _B]):
     timestamp_ms: int | None = None
     """The record's timestamp, in Unix milliseconds."""
     attempt: int = 1
-    """1 at first, and one more after each `RetryAfter`. Rollbacks and errors do not count."""
+    """1 at first, and one more after each `RetryAfter`. Rollbacks, errors and pauses do not count.
+
+    Without a database, it can start again at 1 when the partition moves.
+    """
     resource: str = ""
     """The name of the partition's fence."""
     epoch: int = 0
@@ -149,6 +152,7 @@ class Plan:
         shares: bool | None,
         concurrency: int | None,
     ) -> None: ...
+    def set_parallel_keys(self, count: int) -> None: ...
     def accept_tombstones(self) -> None: ...
     def decode_separately(self) -> None: ...
     def add_output(self, topic: str) -> None: ...

@@ -13,6 +13,7 @@ from ._retained import USED, Retained
 from ._selection import Selection
 from ._step import Step
 
+DEFAULT_CONCURRENCY = 16
 CONCURRENCY_MAX = 10_000
 
 
@@ -25,17 +26,24 @@ class Route:
         shares: bool | None,
         decoder: Decoder | None,
         before: Callable[..., object] | None,
-        concurrency: int,
+        concurrency: int | None,
+        parallel_keys: int | None,
     ) -> None:
-        if not 1 <= concurrency <= CONCURRENCY_MAX:
-            raise ValueError(f"concurrency must be from 1 to {CONCURRENCY_MAX}, not {concurrency}")
+        _check_count("concurrency", concurrency)
+        _check_count("parallel_keys", parallel_keys)
+        if concurrency is not None and before is None:
+            raise TypeError(
+                "concurrency= applies only to a `before` step: remove it, or use "
+                f"on(..., parallel_keys={concurrency}) to handle several keys at once"
+            )
 
         self.selection = selection
         self.handler = Step(handler)
         self.takes_batches = takes_batches
         self.shares = shares
         self.before = None if before is None else Step(before)
-        self.concurrency = None if before is None else concurrency
+        self.concurrency = None if before is None else concurrency or DEFAULT_CONCURRENCY
+        self.parallel_keys = parallel_keys
         # A drill's handlers get what a repeated attempt would get.
         self.is_drilled = False
 
@@ -115,6 +123,17 @@ class Route:
                 "for `on`, or as list[tenure.Message[T]] for `on_batch`"
             )
         return next(iter(get_args(hint)), Any)
+
+
+def _check_count(option: str, count: int | None) -> None:
+    if count is None:
+        return
+
+    # True would allow one call.
+    if isinstance(count, bool) or not isinstance(count, int):
+        raise TypeError(f"{option} must be a number of calls, not {count!r}")
+    if not 1 <= count <= CONCURRENCY_MAX:
+        raise ValueError(f"{option} must be from 1 to {CONCURRENCY_MAX}, not {count}")
 
 
 def _parameter_types(handler: Step) -> list[Any]:

@@ -104,10 +104,10 @@ class Service:
         *,
         decoder: Decoder | None = None,
         before: None = None,
-        concurrency: int = 16,
         when_header: When | None = None,
         when_field: When | None = None,
         share_transactions: bool | None = None,
+        parallel_keys: int | None = None,
     ) -> Callable[[Handler], Handler]: ...
 
     @overload
@@ -117,10 +117,11 @@ class Service:
         *,
         decoder: Decoder | None = None,
         before: "Callable[[Message[Value]], Awaitable[Result]]",
-        concurrency: int = 16,
+        concurrency: int | None = None,
         when_header: When | None = None,
         when_field: When | None = None,
         share_transactions: bool | None = None,
+        parallel_keys: int | None = None,
     ) -> "Decorator[Value, Result]": ...
 
     @overload
@@ -130,10 +131,11 @@ class Service:
         *,
         decoder: Decoder | None = None,
         before: "Callable[[Message[Value]], Result]",
-        concurrency: int = 16,
+        concurrency: int | None = None,
         when_header: When | None = None,
         when_field: When | None = None,
         share_transactions: bool | None = None,
+        parallel_keys: int | None = None,
     ) -> "Decorator[Value, Result]": ...
 
     @overload
@@ -143,10 +145,11 @@ class Service:
         *,
         decoder: Decoder | None = None,
         before: "Callable[[Message[Value]], Result] | None",
-        concurrency: int = 16,
+        concurrency: int | None = None,
         when_header: When | None = None,
         when_field: When | None = None,
         share_transactions: bool | None = None,
+        parallel_keys: int | None = None,
     ) -> "Decorator[Value, Result | None]": ...
 
     def on(
@@ -155,18 +158,22 @@ class Service:
         *,
         decoder: Decoder | None = None,
         before: Before | None = None,
-        concurrency: int = 16,
+        concurrency: int | None = None,
         when_header: When | None = None,
         when_field: When | None = None,
         share_transactions: bool | None = None,
+        parallel_keys: int | None = None,
     ) -> Any:
         """Registers `handler(message, tx)`, which is called in order within a partition.
 
         A `topic` that begins with `^` is a regular expression. `decoder` replaces JSON: it is a
         function of `(payload)` or `(payload, record)`, or a deserializer of confluent-kafka.
 
-        `before` runs outside the transaction, for up to `concurrency` messages at once and in
-        order for each key; its result becomes `Message.before`.
+        With `parallel_keys`, that many calls run at once in this process, in order for each key.
+        A record that fails, pauses or is slow then holds up only its key.
+
+        `before` runs outside the transaction, for up to `concurrency` messages at once, 16 by
+        default, and in order for each key; its result becomes `Message.before`.
 
         `when_header` and `when_field` map a header or a JSON field to a value or a list of values.
         The first handler of a topic whose conditions hold gets a record, and the rest are skipped.
@@ -174,6 +181,14 @@ class Service:
 
         Each message has its own transaction until the handler first calls `queue`. With
         `share_transactions`, messages share one from the start, or never.
+
+        ## Parallel keys
+
+        `parallel_keys` is 1 to 10,000, and the same for all handlers of a topic, which share that
+        limit. Records without a key are independent of each other. Each call has its own thread, or
+        its own task if the handler is async, and its own transaction, so keys that share a row must
+        lock it. The start fails with SQLite, with `share_transactions=True`, and above the
+        isolation level `READ COMMITTED`.
 
         ## Decoders
 
@@ -223,7 +238,9 @@ class Service:
             raise TypeError(f"share_transactions must be True or False, not {share_transactions!r}")
 
         selection = Selection.parse(topic, when_header, when_field)
-        return self._register(selection, False, share_transactions, decoder, before, concurrency)
+        return self._register(
+            selection, False, share_transactions, decoder, before, concurrency, parallel_keys
+        )
 
     @overload
     def on_batch(
@@ -232,7 +249,6 @@ class Service:
         *,
         decoder: Decoder | None = None,
         before: None = None,
-        concurrency: int = 16,
         when_header: When | None = None,
         when_field: When | None = None,
     ) -> Callable[[Handler], Handler]: ...
@@ -244,7 +260,7 @@ class Service:
         *,
         decoder: Decoder | None = None,
         before: "Callable[[Message[Value]], Awaitable[Result]]",
-        concurrency: int = 16,
+        concurrency: int | None = None,
         when_header: When | None = None,
         when_field: When | None = None,
     ) -> "BatchDecorator[Value, Result]": ...
@@ -256,7 +272,7 @@ class Service:
         *,
         decoder: Decoder | None = None,
         before: "Callable[[Message[Value]], Result]",
-        concurrency: int = 16,
+        concurrency: int | None = None,
         when_header: When | None = None,
         when_field: When | None = None,
     ) -> "BatchDecorator[Value, Result]": ...
@@ -268,7 +284,7 @@ class Service:
         *,
         decoder: Decoder | None = None,
         before: "Callable[[Message[Value]], Result] | None",
-        concurrency: int = 16,
+        concurrency: int | None = None,
         when_header: When | None = None,
         when_field: When | None = None,
     ) -> "BatchDecorator[Value, Result | None]": ...
@@ -279,13 +295,17 @@ class Service:
         *,
         decoder: Decoder | None = None,
         before: Before | None = None,
-        concurrency: int = 16,
+        concurrency: int | None = None,
         when_header: When | None = None,
         when_field: When | None = None,
+        parallel_keys: int | None = None,
     ) -> Any:
-        """Like `on`, for `handler(messages, tx)`. A batch may span several partitions."""
+        """Like `on`, for `handler(messages, tx)`.
+
+        A batch may span several keys and partitions, so the start fails with `parallel_keys`.
+        """
         selection = Selection.parse(topic, when_header, when_field)
-        return self._register(selection, True, None, decoder, before, concurrency)
+        return self._register(selection, True, None, decoder, before, concurrency, parallel_keys)
 
     def publishes(self, *topics: str) -> None:
         """Allows publishing to `topics`, and makes this service relay them. PostgreSQL only."""
@@ -469,10 +489,20 @@ class Service:
         shares: bool | None,
         decoder: Decoder | None,
         before: Before | None,
-        concurrency: int,
+        concurrency: int | None,
+        parallel_keys: int | None,
     ) -> Callable[[Handler], Handler]:
         def register(handler: Handler) -> Handler:
-            route = Route(selection, handler, takes_batches, shares, decoder, before, concurrency)
+            route = Route(
+                selection,
+                handler,
+                takes_batches,
+                shares,
+                decoder,
+                before,
+                concurrency,
+                parallel_keys,
+            )
             self._add(route)
             return handler
 
@@ -576,6 +606,8 @@ class Service:
         plan = Plan(settings, driver.store, self._schema)
         for route in routes:
             plan.add_topic(*route.selection, route.takes_batches, route.shares, route.concurrency)
+            if route.parallel_keys:
+                plan.set_parallel_keys(route.parallel_keys)
             if route.accepts_tombstones:
                 plan.accept_tombstones()
             # It may be async while the handler is not, or the reverse.

@@ -5,6 +5,7 @@ __all__ = ["TABLES", "include_name", "include_object"]
 TABLES = frozenset(
     {
         "tenure_fence",
+        "tenure_fence_done",
         "tenure_fence_leader_epoch",
         "tenure_dead_letter",
         "tenure_deferred",

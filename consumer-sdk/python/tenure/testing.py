@@ -54,7 +54,8 @@ class Drill:
     rows remain in it.
 
     The service's sessionmaker and global session are kept. A drill's handlers get the copies of
-    values and `before` results that a repeated attempt would get.
+    values and `before` results that a repeated attempt would get. A handler with `parallel_keys`
+    gets the records of different keys concurrently.
     """
 
     def __init__(self, database: object = "sqlite::memory:") -> None:

@@ -97,7 +97,16 @@ class Stack:
             with context:
                 yield
 
-    def service(self, body, database=None, topic="orders", batches=False, shares=False, **settings):
+    def service(
+        self,
+        body,
+        database=None,
+        topic="orders",
+        batches=False,
+        shares=False,
+        parallel_keys=None,
+        **settings,
+    ):
         """`body` is a coroutine function, which never suspends on a synchronous stack."""
 
         def blocking(argument, tx: self.kind):
@@ -110,9 +119,9 @@ class Stack:
         service = tenure.Service(topic, **{place: database}, **LONG_PAUSES | settings)
         service.schema(SCHEMA)
         options = {"share_transactions": True} if shares else {}
-        (service.on_batch if batches else service.on)(topic, **options)(
-            awaiting if self.is_async else blocking
-        )
+        (service.on_batch if batches else service.on)(
+            topic, parallel_keys=parallel_keys, **options
+        )(awaiting if self.is_async else blocking)
         return service
 
 

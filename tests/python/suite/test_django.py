@@ -3,6 +3,7 @@
 import asyncio
 import subprocess
 import sys
+import threading
 import time
 from contextlib import contextmanager, suppress
 
@@ -24,12 +25,12 @@ from django.db import (
 from django.db.models.signals import post_save
 from django.test import override_settings
 from psycopg.conninfo import conninfo_to_dict
-from tenure import Reject, Service
+from tenure import Pause, Reject, Service
 from tenure.testing import Drill
 
 from proxy import Proxy
 from stacks import AUDIT, BILLS, DEADLOCK, SCHEMA
-from world import DEFAULT_PAUSES, LONG_PAUSES, SUITE, Topic, running
+from world import DEFAULT_PAUSES, LONG_PAUSES, SUITE, TIMEOUT, Database, Topic, eventually, running
 
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "file:a?mode=memory&cache=shared"}
 APPS = ["tenure.django", "django.contrib.contenttypes"]
@@ -456,3 +457,38 @@ def test_closed_connection_is_renewed_for_a_handler_without_tx(db, is_async):
         )
         topic.produce([2])
         db.reaches("SELECT count(*) FROM audit", 2)
+
+
+@pytest.mark.parametrize("options", [{}, {"pool": {"max_size": 8}}], ids=["direct", "pool"])
+def test_parallel_keys_keep_their_own_transactions_and_hooks(
+    db: Database, options: dict[str, object]
+) -> None:
+    configure(default=postgres(db.url, **options))
+    topic = Topic()
+    topic.produce({"customer": customer} for customer in "abc")
+    together = threading.Barrier(3, timeout=TIMEOUT)
+    is_up = threading.Event()
+    is_paused = threading.Event()
+    committed: list[int] = []
+    service = Service(topic.name, **topic.settings())
+    service.schema(SCHEMA)
+
+    @service.on(topic.name, parallel_keys=3)
+    def handler(order: tenure.Message[dict], tx: tenure.django.Connection) -> None:
+        Bill.objects.create(id=order.offset)
+        transaction.on_commit(lambda: committed.append(order.offset))
+        if not is_paused.is_set():
+            together.wait()
+
+        if order.offset == 0 and not is_up.is_set():
+            is_paused.set()
+            raise Pause(0.05)
+
+    with running(service):
+        eventually(lambda: sorted(committed), lambda found: found == [1, 2])
+        assert db.column(BILLS) == db.column(AUDIT) == [1, 2]
+
+        is_up.set()
+        db.has_committed(3)
+
+    assert db.column(BILLS) == db.column(AUDIT) == sorted(committed) == [0, 1, 2]

@@ -45,6 +45,14 @@ def without_result(order: Message[bytes], tx: sqlite3.Connection) -> None: ...
 def after_lambda(order: Message[int, str], tx: sqlite3.Connection) -> None: ...
 
 
+@service.on("k", parallel_keys=8)
+async def parallel(order: Message[int]) -> None: ...
+
+
+@service.on("l", before=charge, concurrency=32, parallel_keys=8)
+def parallel_with_step(order: Message[int, str]) -> None: ...
+
+
 @service.middleware
 @contextmanager
 def middleware(invocation: tenure.Invocation) -> Iterator[None]:
@@ -68,3 +76,11 @@ def other_value(order: Message[bytes, str], tx: sqlite3.Connection) -> None: ...
 
 @service.on_batch("j", before=charge)  # wrong
 def other_batch(orders: list[Message[int, float]], tx: sqlite3.Connection) -> None: ...
+
+
+@service.on_batch("m", parallel_keys=8)  # wrong
+def parallel_batch(orders: list[Message[int]]) -> None: ...
+
+
+@service.on("n", concurrency=8)  # wrong
+def without_step(order: Message[int]) -> None: ...

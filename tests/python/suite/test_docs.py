@@ -1,12 +1,15 @@
 """Runs every Python block of the README and the manual, services against the playground."""
 
+import json
 import os
 import re
 import signal
 import sqlite3
 import subprocess
 import sys
+import threading
 from contextlib import closing, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
@@ -176,6 +179,30 @@ def test_guide_publishes_each_order_once_on_the_playground(db, spawn, playground
     assert cents == [250 * (1 + order % 8) for order in range(len(cents))]
 
 
+def test_guide_delivers_webhooks_and_retries_the_endpoint_that_is_down(spawn, playground):
+    orders = {}
+
+    class Endpoint(BaseHTTPRequestHandler):
+        def do_POST(self):
+            order = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+            orders.setdefault(self.path, []).append(order["order"])
+            self.send_response(503 if self.path == "/c3" else 204)
+            self.end_headers()
+
+    Path("webhooks.py").write_text(named_blocks()["webhooks.py"])
+    with ThreadingHTTPServer(("127.0.0.1", 0), Endpoint) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        url = f"http://127.0.0.1:{server.server_port}"
+        service = spawn(sys.executable, "webhooks.py", WEBHOOKS_URL=url, **playground)
+
+        eventually(lambda: all(len(orders.get(path, ())) > 1 for path in ["/c3", "/c4"]))
+        service.stop()
+        server.shutdown()
+
+    assert len(set(orders.pop("/c3"))) == 1
+    assert all(each == sorted(set(each)) for each in orders.values())
+
+
 def test_guide_has_examples_and_no_page_installs_from_an_index():
     assert blocks(ROOT / "docs/develop/python.md")
     for page in PAGES:
@@ -191,7 +218,10 @@ def test_excerpt_is_in_its_example(page, block):
         assert definition in (ROOT / name).read_text()
 
 
-@pytest.mark.parametrize(("page", "block"), BLOCKS)
+# The webhook sender stores no bills, and has its own test.
+@pytest.mark.parametrize(
+    ("page", "block"), [each for each in BLOCKS if file_name(each.values[1]) != "webhooks.py"]
+)
 def test_block_runs_as_printed(page, block, db, spawn, request):
     for name, each in named_blocks().items():
         Path(name).write_text(each)

@@ -129,3 +129,24 @@ fn each_language_is_compared_with_its_loop() {
         assert!(figure("peer_database_cpu_us") > 0.0, "{metrics}");
     }
 }
+
+#[test]
+#[ignore = "full tier"]
+fn parallel_keys_are_compared_with_both_peers() {
+    let rows = "loop-wait,confluent-wait,webhooks,deployment-postgres";
+    let metrics = metrics("keys", &["--row", rows], &[]);
+    assert_eq!(metrics["failed_rows"], 0.0, "{metrics}");
+
+    for language in ["rust", "python", "java", "spring"] {
+        is_above_0(&metrics, &format!("{language}_confluent_wait_per_s_ratio"));
+        is_above_0(&metrics, &format!("{language}_deployment_postgres_tenure_max_ms"));
+
+        // A call takes over 20 ms, so only concurrent calls exceed 50 records per second.
+        let rate = |side: &str| metrics[format!("{language}_loop_wait_{side}_per_s")].as_f64();
+        assert!(rate("peer") < Some(50.0) && rate("tenure") > Some(50.0), "{metrics}");
+    }
+    for language in ["rust", "python", "java"] {
+        is_above_0(&metrics, &format!("{language}_webhooks_rate_tenure_per_s"));
+        assert_eq!(metrics[format!("{language}_webhooks_down_tenure_repeated")], 0.0, "{metrics}");
+    }
+}

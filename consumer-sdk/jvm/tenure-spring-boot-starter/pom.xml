@@ -127,6 +127,13 @@
           <artifactId>flyway-database-postgresql</artifactId>
           <scope>test</scope>
         </dependency>
+        <!-- The peer of `bench keys`. -->
+        <dependency>
+          <groupId>io.confluent.parallelconsumer</groupId>
+          <artifactId>parallel-consumer-core</artifactId>
+          <version>0.5.3.3</version>
+          <scope>test</scope>
+        </dependency>
         <dependency>
           <groupId>org.junit.jupiter</groupId>
           <artifactId>junit-jupiter</artifactId>

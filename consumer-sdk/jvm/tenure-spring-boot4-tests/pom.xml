@@ -102,6 +102,13 @@
         </exclusion>
       </exclusions>
     </dependency>
+    <!-- Only for compiling `bench keys`: it cannot run on this version of Kafka's client. -->
+    <dependency>
+      <groupId>io.confluent.parallelconsumer</groupId>
+      <artifactId>parallel-consumer-core</artifactId>
+      <version>0.5.3.3</version>
+      <scope>test</scope>
+    </dependency>
   </dependencies>
 
   <build>

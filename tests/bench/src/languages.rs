@@ -12,9 +12,13 @@ pub(super) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// How many calls of one topic Tenure runs at once on Spring Boot's default pool.
 pub(super) const SPRING_CALLS_MAX: u16 = 3;
 
-/// A JVM that runs a class of the starter's tests on Spring Boot 4, with its optimizing compiler.
-pub(super) fn java(class: &str, options: &[&str]) -> Result<Command, BenchError> {
-    let module = Module::built("tenure-spring-boot4-tests")?;
+/// The modules that compile the starter's tests.
+pub(super) const BOOT_3: &str = "tenure-spring-boot-starter";
+pub(super) const BOOT_4: &str = "tenure-spring-boot4-tests";
+
+/// A JVM that runs a class of the starter's tests, with its optimizing compiler.
+pub(super) fn java(module: &str, class: &str, options: &[&str]) -> Result<Command, BenchError> {
+    let module = Module::built(module)?;
     let options = [&["-XX:TieredStopAtLevel=4", "-Xmx512m"], options].concat();
     Ok(module.java_with(&options, class))
 }
@@ -72,7 +76,7 @@ impl Endpoints<'_> {
             "--spring.kafka.consumer.auto-offset-reset=earliest".to_owned(),
         ];
 
-        let mut command = java("tenure.spring.BenchWorker", &[])?;
+        let mut command = java(BOOT_4, "tenure.spring.BenchWorker", &[])?;
         command.arg(listener).args(properties);
         Ok(command)
     }

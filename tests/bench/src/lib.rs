@@ -63,6 +63,7 @@ pub const SCENARIOS: &[Scenario] = &[
     scale::SCENARIO,
     steady::SCENARIO,
     loops::SCENARIO,
+    loops::keys::SCENARIO,
     publish::SCENARIO,
     everyday::SCENARIO,
     handoff::SCENARIO,

@@ -2,6 +2,7 @@
 
 mod case;
 mod cases;
+pub(super) mod keys;
 mod orders;
 mod report;
 mod rust;
@@ -24,14 +25,17 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const ROUNDS: u32 = 3;
 
-#[allow(clippy::print_stderr, reason = "progress of a run that takes minutes")]
 fn run(options: &Options) -> Result<Measured, BenchError> {
     if let Ok(address) = std::env::var(worker::HARNESS) {
         rust::run(&address)?;
         return Err("the worker was stopped".into());
     }
 
-    let cases = cases::selected(options)?;
+    compare(&cases::selected(cases::all(), options)?, options)
+}
+
+#[allow(clippy::print_stderr, reason = "progress of a run that takes minutes")]
+fn compare(cases: &[Case], options: &Options) -> Result<Measured, BenchError> {
     let seed = options.seed.unwrap_or_else(rand::random);
     let round_count = options.rounds.unwrap_or(if options.is_small { 1 } else { ROUNDS });
     eprintln!("{} rows, with --seed {seed}\n{}", cases.len(), report::table(&[]));
@@ -45,7 +49,7 @@ fn run(options: &Options) -> Result<Measured, BenchError> {
 
     let mut rows = Vec::new();
     let mut failures = Vec::new();
-    for case in &cases {
+    for case in cases {
         match measure(&mut servers, case, round_count) {
             Ok(row) => {
                 eprintln!("| {} |", row.cells().join(" | "));
@@ -75,7 +79,7 @@ fn measure<'a>(
     let mut topic = servers.topic(setup)?;
 
     // Without a database, a backlog ends before the JIT compiler has finished.
-    let is_brief = setup.load == Load::Backlog && setup.driver.is_none();
+    let is_brief = setup.load == Load::Backlog && setup.driver.is_none() && setup.keys.is_none();
     if case.language.is_jvm() && is_brief && round_count > 1 {
         servers.sample(case, Program::Tenure, &mut topic)?;
         servers.sample(case, setup.peer, &mut topic)?;

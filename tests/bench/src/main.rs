@@ -40,22 +40,22 @@ struct Args {
     /// Fetches and starts a peer, etcd or kafka, and gives it the same load in the same run.
     #[arg(long, value_name = "PEER")]
     beside: Option<Peer>,
-    /// Gives every row this partition count; with `loops`.
+    /// Gives every row this partition count; with `loops` or `keys`.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     partitions: Option<u16>,
-    /// Measures only these languages; with `loops`.
+    /// Measures only these languages; with `loops` or `keys`.
     #[arg(long, value_delimiter = ',')]
     language: Vec<Language>,
-    /// Measures only the rows whose names begin with one of these; with `loops`.
+    /// Measures only the rows whose names begin with one of these; with `loops` or `keys`.
     #[arg(long, value_delimiter = ',')]
     row: Vec<String>,
-    /// Measures only the rows that have a bound; with `loops`.
+    /// Measures only the rows that have a bound; with `loops` or `keys`.
     #[arg(long)]
     bounded: bool,
-    /// Generates the records from this seed instead of a fresh one; with `loops`.
+    /// Generates the records from this seed instead of a fresh one; with `loops` or `keys`.
     #[arg(long)]
     seed: Option<u32>,
-    /// Lets each program run so long before it is measured; with `loops` or `everyday`.
+    /// Lets each program run so long before it is measured; with `loops`, `keys` or `everyday`.
     #[arg(long, value_name = "SECONDS")]
     warm_up: Option<u8>,
     /// Measures only these programs; with `everyday`.
@@ -70,12 +70,12 @@ impl Args {
     /// Describes an option that the scenario would ignore.
     fn misplaced_option(&self) -> Option<String> {
         let options = [
-            ("--partitions", self.partitions.is_some(), vec!["loops"]),
-            ("--language", !self.language.is_empty(), vec!["loops"]),
-            ("--row", !self.row.is_empty(), vec!["loops"]),
-            ("--bounded", self.bounded, vec!["loops"]),
-            ("--seed", self.seed.is_some(), vec!["loops"]),
-            ("--warm-up", self.warm_up.is_some(), vec!["loops", "everyday"]),
+            ("--partitions", self.partitions.is_some(), vec!["loops", "keys"]),
+            ("--language", !self.language.is_empty(), vec!["loops", "keys"]),
+            ("--row", !self.row.is_empty(), vec!["loops", "keys"]),
+            ("--bounded", self.bounded, vec!["loops", "keys"]),
+            ("--seed", self.seed.is_some(), vec!["loops", "keys"]),
+            ("--warm-up", self.warm_up.is_some(), vec!["loops", "keys", "everyday"]),
             ("--program", !self.program.is_empty(), vec!["everyday"]),
             ("--records-per-s", self.records_per_s.is_some(), vec!["everyday"]),
         ];

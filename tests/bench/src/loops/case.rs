@@ -13,7 +13,7 @@ const CALLS_MAX: u16 = 12;
 /// A figure of [`super::report::Row`], and what it must keep.
 pub(super) type Limit = (&'static str, Bound);
 
-/// The language of a program in the scenario `loops`.
+/// The language of a program in the scenarios `loops` and `keys`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 pub enum Language {
     /// Compared with rdkafka.
@@ -37,6 +37,8 @@ pub(super) enum Program {
     Tenure,
     Loop,
     FastStream,
+    /// Confluent's library, which runs in Java whatever the language of the row.
+    ParallelConsumer,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +103,27 @@ pub(super) enum Load {
     Idle,
 }
 
+/// What a row of the scenario `keys` adds to its [`Setup`].
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Keys {
+    pub(super) parallel_keys: u16,
+    /// How many consecutive orders have the same customer.
+    pub(super) burst: u32,
+    /// The shortest and the longest wait of a call, between which the order's cents select.
+    pub(super) wait_ms: [u64; 2],
+    /// Whether the calls for one customer in a hundred always pause.
+    pub(super) has_down_keys: bool,
+    /// Whether a second process replaces the first during the sample.
+    pub(super) is_deployed: bool,
+}
+
+impl Keys {
+    /// The programs of the other languages repeat this rule.
+    pub(super) const fn is_down(self, customer: i32) -> bool {
+        self.has_down_keys && customer % 100 == 99
+    }
+}
+
 /// What both programs of a row do. They receive it as JSON.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Setup {
@@ -118,12 +141,14 @@ pub(super) struct Setup {
     pub(super) is_remote: bool,
     /// Whether the service has `TENURE_ONE_AT_A_TIME=off`.
     pub(super) is_parallel: bool,
-    /// Whether an order updates its merchant's row, which all partitions share, instead of its customer's.
+    /// Whether an order updates its merchant's row, which all partitions share, instead of its customer's. With `keys`,
+    /// whether every call first locks the same row.
     pub(super) shares_rows: bool,
-    /// The service's processes. The peer always has one.
+    /// The service's processes. The peer has one, except in a deployment.
     pub(super) processes: u16,
     /// A wait for each record, which the service runs as a `before` step.
     pub(super) step_ms: u64,
+    pub(super) keys: Option<Keys>,
     /// From the first record to the sample.
     pub(super) warm_up: Duration,
     pub(super) sample: Duration,

@@ -24,6 +24,7 @@ const SINGLE: Setup = Setup {
     shares_rows: false,
     processes: 1,
     step_ms: 0,
+    keys: None,
     warm_up: Duration::from_millis(500),
     sample: Duration::from_secs(1),
 };
@@ -35,7 +36,8 @@ const MANY: Setup = Setup {
     sample: Duration::from_secs(3),
     ..SINGLE
 };
-const POSTGRES: Setup = Setup { driver: Some(Driver::Postgres), size: Size::Small, ..SINGLE };
+pub(super) const POSTGRES: Setup =
+    Setup { driver: Some(Driver::Postgres), size: Size::Small, ..SINGLE };
 const PARALLEL: Setup = Setup { is_parallel: true, partitions: 12, ..POSTGRES };
 
 const NONE: &[Limit] = &[];
@@ -45,8 +47,7 @@ const BATCH_CPU: &[Limit] = &[("cpu_us_ratio", AtMost(1.5))];
 const LATENCY: &[Limit] = &[("p50_ms_ratio", AtMost(2.5))];
 
 /// The rows that the options name, in the order in which they run.
-pub(super) fn selected(options: &Options) -> Result<Vec<Case>, BenchError> {
-    let mut cases = all();
+pub(super) fn selected(mut cases: Vec<Case>, options: &Options) -> Result<Vec<Case>, BenchError> {
     let is_known = |prefix: &&String| cases.iter().any(|case| case.name.starts_with(*prefix));
     if let Some(unknown) = options.rows.iter().find(|prefix| !is_known(prefix)) {
         let mut names = Vec::from_iter(cases.iter().map(|case| case.name));
@@ -85,18 +86,24 @@ fn adjust(case: &mut Case, options: &Options) {
         options.warm_up.or(options.is_small.then_some(Duration::ZERO)).unwrap_or(setup.warm_up);
 }
 
-struct Cases(Vec<Case>);
+#[derive(Default)]
+pub(super) struct Cases(pub(super) Vec<Case>);
 
 impl Cases {
-    fn add(&mut self, name: &'static str, setup: Setup, languages: &[(Language, &[Limit])]) {
+    pub(super) fn add(
+        &mut self,
+        name: &'static str,
+        setup: Setup,
+        languages: &[(Language, &[Limit])],
+    ) {
         for &(language, limits) in languages {
             self.0.push(Case { language, name, setup, limits: limits.to_vec() });
         }
     }
 }
 
-fn all() -> Vec<Case> {
-    let mut cases = Cases(Vec::new());
+pub(super) fn all() -> Vec<Case> {
+    let mut cases = Cases::default();
     single_records(&mut cases);
     batches(&mut cases);
     low_rates(&mut cases);

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::case::Size;
 
 pub(super) const CUSTOMERS: i32 = 12_000;
+/// The customers of the scenario `keys`.
+const KEYS: i32 = 1_000;
 const MERCHANTS: i32 = 1_000;
 
 /// One order in [`RARE_INTERVAL`] has one of these types.
@@ -91,11 +93,14 @@ pub(super) struct Orders {
     random: StdRng,
     size: Size,
     count: u32,
+    /// In the scenario `keys`, how many consecutive orders have the same customer.
+    burst: Option<u32>,
+    last_customer: i32,
 }
 
 impl Orders {
-    pub(super) fn new(seed: u32, size: Size) -> Self {
-        Self { random: StdRng::seed_from_u64(seed.into()), size, count: 0 }
+    pub(super) fn new(seed: u32, size: Size, burst: Option<u32>) -> Self {
+        Self { random: StdRng::seed_from_u64(seed.into()), size, count: 0, burst, last_customer: 0 }
     }
 
     pub(super) fn next(&mut self, sent: i64) -> Order {
@@ -107,7 +112,7 @@ impl Orders {
             id: self.uuid(),
             kind: if is_rare { self.one_of(&RARE_TYPES) } else { "viewed" }.to_owned(),
             at: self.time(),
-            customer: self.random.random_range(0..CUSTOMERS),
+            customer: self.customer(),
             merchant: self.random.random_range(0..MERCHANTS),
             cents: self.random.random_range(100..100_000),
             discount: self.one_of(&[0.0, 0.0, 0.0, 0.1, 0.25]),
@@ -120,6 +125,14 @@ impl Orders {
     pub(super) fn interval(&mut self, per_s: u32) -> Duration {
         let uniform = 1.0 - self.random.random::<f64>();
         Duration::from_secs_f64(uniform.ln().abs() / f64::from(per_s))
+    }
+
+    fn customer(&mut self) -> i32 {
+        let Some(burst) = self.burst else { return self.random.random_range(0..CUSTOMERS) };
+        if self.count.is_multiple_of(burst) {
+            self.last_customer = self.random.random_range(0..KEYS);
+        }
+        self.last_customer
     }
 
     fn item(&mut self) -> Item {
@@ -156,7 +169,7 @@ mod tests {
     use super::*;
 
     fn json(seed: u32, size: Size) -> String {
-        serde_json::to_string(&Orders::new(seed, size).next(1_800_000_000_000_000)).unwrap()
+        serde_json::to_string(&Orders::new(seed, size, None).next(1_800_000_000_000_000)).unwrap()
     }
 
     #[test]

@@ -30,10 +30,13 @@ impl<'a> Row<'a> {
         Self { case, rounds: Rounds::default() }
     }
 
-    /// Adds a round. Both samples have the same figures.
+    /// Adds a round. Both samples have the same figures, except that a JVM lacks the last ones, which describe memory.
     pub(super) fn add(&mut self, tenure: &Figures, peer: &Figures) {
-        for ((figure, own), (_, other)) in tenure.iter().zip(peer) {
+        for (figure, own) in tenure {
             self.rounds.add(&format!("tenure_{figure}"), *own);
+        }
+
+        for ((figure, own), (_, other)) in tenure.iter().zip(peer) {
             self.rounds.add(&format!("peer_{figure}"), *other);
             self.rounds.add(&format!("{figure}_ratio"), own / other.max(f64::EPSILON));
             self.rounds.add(&format!("{figure}_excess"), own - other);
@@ -66,7 +69,10 @@ impl<'a> Row<'a> {
 
     /// The figure by which the row is ranked.
     const fn figure(&self) -> &'static str {
+        let has_keys = self.case.setup.keys.is_some();
         match (self.case.setup.load, self.case.setup.driver) {
+            (Load::Backlog, _) if has_keys => "per_s",
+            (Load::Trickle(_), _) if has_keys => "max_ms",
             (Load::Backlog, None) => "cpu_us",
             (Load::Backlog, Some(_)) => "per_s",
             (Load::Trickle(_), _) => "p50_ms",
@@ -82,7 +88,7 @@ impl<'a> Row<'a> {
     }
 
     fn pair(&self, figure: &str) -> String {
-        if !self.rounds.0.contains_key(&format!("peer_{figure}")) {
+        if !self.rounds.0.contains_key(&format!("tenure_{figure}")) {
             return "–".to_owned();
         }
         ["tenure", "peer"].map(|side| middle(&self.rounds, &format!("{side}_{figure}"))).join("; ")
@@ -120,7 +126,7 @@ mod tests {
     fn low_rate_and_high_cost_are_both_gaps_and_the_largest_is_first() {
         let rows = vec!["single-raw".to_owned(), "network".to_owned()];
         let options = Options { rows, languages: vec![Language::Python], ..Options::default() };
-        let cases = cases::selected(&options).unwrap();
+        let cases = cases::selected(cases::all(), &options).unwrap();
 
         let mut raw = Row::new(&cases[0]);
         assert!(raw.check_limits().is_err());

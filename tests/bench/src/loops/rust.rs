@@ -2,6 +2,7 @@
 
 mod counting;
 mod drivers;
+mod keys;
 mod postgres;
 
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -34,6 +35,9 @@ pub(super) async fn run(address: &str) -> Result<(), BenchError> {
     let job: &'static Job = Box::leak(serde_json::from_str(&line)?);
     std::thread::spawn(|| respond(harness));
 
+    if let Some(keys) = job.setup.keys {
+        return keys::run(job, keys).await;
+    }
     match job.setup.driver {
         None => counting::run(job).await,
         Some(Driver::Postgres) => postgres::run(job).await,

@@ -1,6 +1,7 @@
 //! Measures one program under one load.
 
-use std::thread::sleep;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use tenure_harness::pipeline::{Database, Dialect};
@@ -27,6 +28,12 @@ const COMPILER_CORES_MAX: f64 = 0.15;
 const COMPILER_WINDOW: Duration = Duration::from_millis(500);
 const COMPILER_WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// The producer of a trickle without a fixed end checks this often whether to stop.
+const TRICKLE_SLICE: Duration = Duration::from_millis(500);
+
+/// How long a sample waits for repeated calls after its last record.
+const REPEAT_WAIT: Duration = Duration::from_secs(2);
+
 const COMMITTED: &str =
     "SELECT (SELECT coalesce(sum(orders), 0) FROM balances) + (SELECT count(*) FROM bills)";
 
@@ -50,11 +57,16 @@ struct Reading {
 
 impl Sample<'_> {
     pub(super) fn measure(mut self, topic: &mut Topic) -> Result<Figures, BenchError> {
-        for worker in &mut *self.workers {
+        let is_deployed = self.job.setup.keys.is_some_and(|keys| keys.is_deployed);
+        let first_count = self.workers.len() - usize::from(is_deployed);
+        for worker in &mut self.workers[..first_count] {
             worker.start(self.job)?;
         }
 
         let mut figures = match self.job.setup.load {
+            Load::Trickle(per_s) if self.job.setup.keys.is_some() => {
+                self.healthy_keys(topic, per_s, is_deployed)?
+            }
             Load::Backlog => self.backlog(topic.count.into())?,
             Load::Trickle(per_s) => self.trickle(topic, per_s)?,
             Load::Idle => self.idle(topic)?,
@@ -115,6 +127,79 @@ impl Sample<'_> {
         figures.push(("p50_ms", median(&delays_us) / 1e3));
         figures.push(("p99_ms", percentile(&delays_us, 99) / 1e3));
         Ok(figures)
+    }
+
+    /// Times the calls of the keys that are not down, in a trickle that also lasts through a deployment.
+    fn healthy_keys(
+        &mut self,
+        topic: &mut Topic,
+        per_s: u32,
+        is_deployed: bool,
+    ) -> Result<Figures, BenchError> {
+        self.collect_delays_us(topic.healthy_count)?;
+        let earlier_count = topic.healthy_count;
+        topic.trickle(per_s, self.job.setup.warm_up)?;
+        self.collect_delays_us(topic.healthy_count - earlier_count)?;
+
+        let earlier_count = topic.healthy_count;
+        let has_ended = AtomicBool::new(false);
+        let pid = self.workers[0].process.pid();
+        let mut halfway_mib = 0.0;
+        thread::scope(|scope| {
+            let producer = scope.spawn(|| {
+                while !has_ended.load(Ordering::Relaxed) {
+                    topic.trickle(per_s, TRICKLE_SLICE)?;
+                }
+                Ok::<(), BenchError>(())
+            });
+
+            sleep(self.job.setup.sample / 2);
+            halfway_mib = resident_mib(pid).0;
+            let deployed = if is_deployed { self.deploy() } else { Ok(()) };
+            sleep(self.job.setup.sample / 2);
+
+            has_ended.store(true, Ordering::Relaxed);
+            producer.join().map_err(|_| "the producer has panicked")?.and(deployed)
+        })?;
+
+        let sent_count = topic.healthy_count - earlier_count;
+        let mut delays_us = self.collect_delays_us(sent_count)?;
+        sleep(REPEAT_WAIT);
+        delays_us.extend(self.handler_delays_us()?);
+
+        let mut figures = vec![
+            ("p50_ms", median(&delays_us) / 1e3),
+            ("max_ms", percentile(&delays_us, 100) / 1e3),
+            ("repeated", delays_us.len() as f64 - f64::from(sent_count)),
+        ];
+        if !self.job.language.is_jvm() {
+            figures.push(("growth_mib", resident_mib(pid).0 - halfway_mib));
+        }
+        Ok(figures)
+    }
+
+    /// Starts the second process, and stops the first once the second has handled a record.
+    fn deploy(&mut self) -> Result<(), BenchError> {
+        self.workers[1].start(self.job)?;
+        self.wait_until("the successor's first record", POLL_INTERVAL, |sample| {
+            Ok((sample.workers[1].usage()?.calls > 0.0).then_some(()))
+        })?;
+
+        if self.job.language.is_jvm() {
+            return self.workers[0].stop();
+        }
+        self.workers[0].process.terminate();
+        Ok(())
+    }
+
+    /// Waits for `count` further calls, and returns their delays.
+    fn collect_delays_us(&mut self, count: u32) -> Result<Vec<f64>, BenchError> {
+        let mut delays_us = Vec::new();
+        self.wait_until("the last record", POLL_INTERVAL, |sample| {
+            delays_us.extend(sample.handler_delays_us()?);
+            Ok((delays_us.len() >= count as usize).then_some(()))
+        })?;
+        Ok(delays_us)
     }
 
     fn idle(&mut self, topic: &Topic) -> Result<Figures, BenchError> {
@@ -216,7 +301,8 @@ impl Sample<'_> {
     }
 
     fn handler_delays_us(&mut self) -> Result<Vec<f64>, BenchError> {
-        let delays: Result<Vec<_>, _> = self.workers.iter_mut().map(Worker::delays_us).collect();
+        let started = self.workers.iter_mut().filter(|worker| worker.has_job);
+        let delays: Result<Vec<_>, _> = started.map(Worker::delays_us).collect();
         Ok(delays?.concat())
     }
 

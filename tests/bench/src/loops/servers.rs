@@ -7,7 +7,8 @@ use tenure_harness::cluster::Cluster;
 use tenure_harness::pipeline::{Database, Dialect};
 use tenure_harness::servers::{Kafka, Postgres, unique_name};
 
-use super::case::{Calls, Case, Driver, Load, Program, Setup, Size};
+use super::case::{Calls, Case, Driver, Language, Load, Program, Setup, Size};
+use super::keys;
 use super::orders::{CUSTOMERS, RARE_TYPES};
 use super::sample::{Figures, Sample};
 use super::topic::{Shape, Topic};
@@ -97,6 +98,12 @@ impl Servers {
         program: Program,
         topic: &mut Topic,
     ) -> Result<Figures, BenchError> {
+        // A program would need too long for the records of an earlier trickle, and keep those of the keys that are down.
+        if case.setup.keys.is_some() && case.setup.load != Load::Backlog {
+            let earlier = std::mem::replace(topic, self.topic(&case.setup)?);
+            self.release(&case.setup, earlier);
+        }
+
         let database = case.setup.driver.map(|driver| self.database(driver, &case.setup));
         let database = database.transpose()?;
         let job = self.job(case, program, topic, database.as_ref());
@@ -117,7 +124,7 @@ impl Servers {
         })?;
 
         for mut worker in workers {
-            if case.language.is_jvm() {
+            if job.language.is_jvm() {
                 worker.stop()?;
                 self.jvms.insert(program, worker);
             }
@@ -131,14 +138,17 @@ impl Servers {
     }
 
     fn workers(&mut self, job: &Job) -> Result<Vec<Worker>, BenchError> {
-        if job.language.is_jvm()
-            && let Some(jvm) = self.jvms.remove(&job.program)
-        {
-            return Ok(vec![jvm]);
+        let mut workers = Vec::new();
+        if job.language.is_jvm() {
+            workers.extend(self.jvms.remove(&job.program));
         }
 
         let count = if job.program == Program::Tenure { job.setup.processes } else { 1 };
-        (0..count).map(|_| Worker::spawn(job)).collect()
+        let has_successor = job.setup.keys.is_some_and(|keys| keys.is_deployed);
+        while workers.len() < usize::from(count) + usize::from(has_successor) {
+            workers.push(Worker::spawn(job)?);
+        }
+        Ok(workers)
     }
 
     fn job(
@@ -159,11 +169,16 @@ impl Servers {
         };
 
         Job {
-            language: case.language,
+            language: if program == Program::ParallelConsumer {
+                Language::Java
+            } else {
+                case.language
+            },
             program,
             setup,
             loops: case.loop_count(),
             types: types.iter().map(ToString::to_string).collect(),
+            statements: keys::statements(&setup),
             topic: topic.name.clone(),
             group: unique_name("loops"),
             bootstrap: self.kafka.bootstrap().to_owned(),
@@ -196,6 +211,7 @@ impl Servers {
 /// Several times what a client reads ahead, and enough for the fastest program to leave a sample.
 const fn backlog_records(setup: &Setup) -> u32 {
     match (setup.driver, setup.calls, setup.size) {
+        _ if setup.keys.is_some() => 200_000,
         (None, _, Size::Large) => 600_000,
         (None, _, Size::Small) => 2_000_000,
         (Some(_), Calls::Single, _) => 400_000,

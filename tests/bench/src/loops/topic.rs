@@ -9,7 +9,7 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use tenure_harness::servers::Kafka;
 
-use super::case::{Decoder, Load, Setup, Size};
+use super::case::{Decoder, Keys, Load, Setup, Size};
 use super::orders::{Order, Orders, PROTOBUF_PREFIX};
 use crate::BenchError;
 
@@ -26,12 +26,14 @@ pub(super) struct Shape {
     size: Size,
     is_protobuf: bool,
     partitions: u16,
+    burst: Option<u32>,
 }
 
 impl Shape {
     pub(super) fn of(setup: &Setup) -> Self {
         let is_protobuf = setup.decoder == Decoder::Protobuf;
-        Self { size: setup.size, is_protobuf, partitions: setup.partitions }
+        let burst = setup.keys.map(|keys| keys.burst);
+        Self { size: setup.size, is_protobuf, partitions: setup.partitions, burst }
     }
 }
 
@@ -39,6 +41,9 @@ pub(super) struct Topic {
     pub(super) name: String,
     /// The records that were sent.
     pub(super) count: u32,
+    /// Those of them whose customer is not down.
+    pub(super) healthy_count: u32,
+    keys: Option<Keys>,
     shape: Shape,
     orders: Orders,
     producer: BaseProducer,
@@ -53,11 +58,14 @@ impl Topic {
             .set("batch.size", "131072")
             .set("linger.ms", if setup.load == Load::Backlog { "200" } else { "0" })
             .set("compression.type", if setup.size == Size::Large { "lz4" } else { "none" });
+        let shape = Shape::of(setup);
         let mut topic = Self {
             name: kafka.new_topic("orders", setup.partitions),
             count: 0,
-            shape: Shape::of(setup),
-            orders: Orders::new(seed, setup.size),
+            healthy_count: 0,
+            keys: setup.keys,
+            shape,
+            orders: Orders::new(seed, setup.size, shape.burst),
             producer: config.create()?,
         };
 
@@ -126,6 +134,8 @@ impl Topic {
 
         self.producer.poll(Duration::ZERO);
         self.count += 1;
+        self.healthy_count +=
+            u32::from(!self.keys.is_some_and(|keys| keys.is_down(order.customer)));
         Ok(())
     }
 }

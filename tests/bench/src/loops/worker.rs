@@ -8,6 +8,8 @@
 //! | `usage` | The records given to handlers, the CPU time in ns, and the JIT compiler's part of that |
 //! | `delays` | The µs from the producer to the handler, for each record since the last such request |
 //! | `stop` | Empty, once a JVM can take another job. Other programs are killed instead |
+//!
+//! In the scenario `keys`, those others stop their service at `SIGTERM`, and continue to respond.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -19,8 +21,9 @@ use tenure_harness::process::{Process, beside_this};
 use tenure_harness::servers::python::Package;
 
 use super::case::{Language, Program, Setup};
+use super::keys::CONNECTIONS_MAX;
 use crate::BenchError;
-use crate::languages::{ROOT, java};
+use crate::languages::{BOOT_3, BOOT_4, ROOT, java};
 
 /// The environment variable with the address to which a program connects.
 pub(super) const HARNESS: &str = "BENCH_HARNESS";
@@ -38,6 +41,8 @@ pub(super) struct Job {
     pub(super) loops: u16,
     /// The types of order that have a handler; empty if one handler takes all.
     pub(super) types: Vec<String>,
+    /// What a call of the scenario `keys` executes.
+    pub(super) statements: Vec<String>,
     pub(super) topic: String,
     pub(super) group: String,
     pub(super) bootstrap: String,
@@ -57,6 +62,8 @@ pub(super) struct Usage {
 /// A child process, which is killed on drop.
 pub(super) struct Worker {
     pub(super) process: Process,
+    /// Until then, the program takes any request for a job.
+    pub(super) has_job: bool,
     connection: BufReader<TcpStream>,
 }
 
@@ -80,10 +87,11 @@ impl Worker {
 
         stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(RESPONSE_MAX))?;
-        Ok(Self { process, connection: BufReader::new(stream) })
+        Ok(Self { process, has_job: false, connection: BufReader::new(stream) })
     }
 
     pub(super) fn start(&mut self, job: &Job) -> Result<(), BenchError> {
+        self.has_job = true;
         self.request(&serde_json::to_string(job)?).map(drop)
     }
 
@@ -121,9 +129,12 @@ fn command(job: &Job) -> Result<Command, BenchError> {
             command
         }
         Language::Python => python()?,
-        // The CPU time of a compiler thread that ends could not be subtracted.
         Language::Java | Language::Spring => {
-            java("tenure.spring.LoopsWorker", &["-XX:-UseDynamicNumberOfCompilerThreads"])?
+            // parallel-consumer needs a class that the Kafka client of Spring Boot 4 lacks.
+            let module = if job.program == Program::ParallelConsumer { BOOT_3 } else { BOOT_4 };
+
+            // The CPU time of a compiler thread that ends could not be subtracted.
+            java(module, "tenure.spring.LoopsWorker", &["-XX:-UseDynamicNumberOfCompilerThreads"])?
         }
     };
     command.env_remove("TENURE_ONE_AT_A_TIME").env_remove("DATABASE_URL");
@@ -135,6 +146,8 @@ fn command(job: &Job) -> Result<Command, BenchError> {
             .env("TENURE_COORDINATORS", &job.coordinators);
         command.envs(job.setup.driver.map(|_| ("DATABASE_URL", &job.database_url)));
         command.envs(job.setup.is_parallel.then_some(("TENURE_ONE_AT_A_TIME", "off")));
+        command
+            .envs(job.setup.keys.map(|_| ("TENURE_CONNECTIONS_MAX", CONNECTIONS_MAX.to_string())));
     }
     Ok(command)
 }

@@ -66,5 +66,7 @@ def _respond(stream: TextIO) -> None:
         if request == "usage\n":
             print(_calls, time.process_time_ns(), 0, file=stream, flush=True)
         else:
-            print(*_delays_us, file=stream, flush=True)
-            _delays_us.clear()
+            # Handlers add further delays meanwhile.
+            delays_us = _delays_us[:]
+            del _delays_us[: len(delays_us)]
+            print(*delays_us, file=stream, flush=True)

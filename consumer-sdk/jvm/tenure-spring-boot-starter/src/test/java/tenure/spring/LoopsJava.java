@@ -26,7 +26,7 @@ import tenure.spring.LoopsWorker.Running;
 /** The Java service of {@code bench loops}, and its loop on Kafka's own client. */
 final class LoopsJava {
   private static final Duration POLL_TIMEOUT = Duration.ofMillis(200);
-  private static final ObjectReader ORDERS =
+  static final ObjectReader ORDERS =
       new ObjectMapper().registerModule(new JavaTimeModule()).readerFor(Order.class);
 
   private final Job job;
@@ -37,6 +37,13 @@ final class LoopsJava {
   }
 
   static Running start(Job job) {
+    if (job.is("program", "ParallelConsumer")) {
+      return new LoopsKeys(job).startParallelConsumer();
+    }
+    if (job.hasKeys() && job.is("program", "Tenure")) {
+      return new LoopsKeys(job).startService();
+    }
+
     var program = new LoopsJava(job);
     return job.is("program", "Tenure") ? program.startService() : program.startLoop();
   }
@@ -106,7 +113,7 @@ final class LoopsJava {
       } else {
         read(consumer);
       }
-    } catch (IOException | SQLException failure) {
+    } catch (IOException | SQLException | InterruptedException failure) {
       throw new IllegalStateException(failure);
     }
   }
@@ -131,7 +138,9 @@ final class LoopsJava {
     }
   }
 
-  private void store(KafkaConsumer<byte[], byte[]> consumer) throws IOException, SQLException {
+  private void store(KafkaConsumer<byte[], byte[]> consumer)
+      throws IOException, SQLException, InterruptedException {
+    var keys = job.hasKeys() ? new LoopsKeys(job) : null;
     try (var connection = DriverManager.getConnection(job.jdbcUrl());
         var storeOffset = connection.prepareStatement(LoopsWorker.STORE_OFFSET)) {
       connection.setAutoCommit(false);
@@ -145,7 +154,12 @@ final class LoopsJava {
           storeOffset.setLong(1, record.offset() + 1);
           storeOffset.setInt(2, record.partition());
           storeOffset.executeUpdate();
-          bill(ORDERS.readValue(record.value()), connection);
+          Order order = ORDERS.readValue(record.value());
+          if (keys == null) {
+            bill(order, connection);
+          } else {
+            keys.handle(order, connection);
+          }
           connection.commit();
         }
       }

@@ -3,6 +3,7 @@ package tenure.spring;
 import static tenure.spring.LoopsWorker.count;
 import static tenure.spring.LoopsWorker.time;
 
+import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -14,6 +15,7 @@ import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.ApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 import org.springframework.transaction.annotation.Transactional;
@@ -31,6 +33,10 @@ public class LoopsSpring {
 
   static Running start(Job job) throws InterruptedException {
     var builder = new SpringApplicationBuilder(LoopsSpring.class, listener(job));
+    if (job.hasKeys()) {
+      builder.initializers(
+          context -> context.getBeanFactory().registerSingleton("keys", new LoopsKeys(job)));
+    }
     var context = builder.properties(properties(job)).run();
 
     var loops = job.fields().get("loops").asInt();
@@ -44,6 +50,9 @@ public class LoopsSpring {
     var isTenure = job.is("program", "Tenure");
     var isBatch = job.is("calls", "Batch");
 
+    if (job.hasKeys()) {
+      return isTenure ? BillKeys.class : BillKeysWithOffset.class;
+    }
     if (job.hasDatabase()) {
       if (isBatch) {
         return BillBatch.class;
@@ -119,6 +128,11 @@ public class LoopsSpring {
     properties.put("tenure.service.coordinators", job.text("coordinators"));
     if (!job.hasDatabase()) {
       properties.put("tenure.service.database", "none");
+    }
+    if (job.hasKeys()) {
+      properties.put("bench.parallel-keys", new LoopsKeys(job).parallelKeys());
+      properties.put("spring.datasource.hikari.maximum-pool-size", LoopsKeys.CONNECTIONS_MAX);
+      properties.put("tenure.service.connections-max", LoopsKeys.CONNECTIONS_MAX);
     }
     if (job.is("is_parallel", "true")) {
       properties.put("tenure.service.one-at-a-time", "off");
@@ -210,6 +224,30 @@ public class LoopsSpring {
     @Transactional
     public void handle(Order order, @BeforeResult String prepared) {
       bill(order);
+    }
+  }
+
+  static class BillKeys {
+    @Autowired JdbcTemplate jdbc;
+    @Autowired LoopsKeys keys;
+
+    @KafkaListener(topics = TOPIC, properties = "tenure.parallel-keys=${bench.parallel-keys}")
+    @Transactional
+    public void handle(Order order) throws SQLException, InterruptedException {
+      keys.handle(order, DataSourceUtils.getConnection(jdbc.getDataSource()));
+    }
+  }
+
+  static class BillKeysWithOffset {
+    @Autowired JdbcTemplate jdbc;
+    @Autowired LoopsKeys keys;
+
+    @KafkaListener(topics = TOPIC)
+    @Transactional
+    public void handle(ConsumerRecord<String, Order> record)
+        throws SQLException, InterruptedException {
+      jdbc.update(LoopsWorker.STORE_OFFSET, record.offset() + 1, record.partition());
+      keys.handle(record.value(), DataSourceUtils.getConnection(jdbc.getDataSource()));
     }
   }
 

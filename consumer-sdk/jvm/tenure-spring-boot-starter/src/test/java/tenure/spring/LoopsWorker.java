@@ -22,7 +22,7 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.atomic.AtomicLong;
 
 /**
- * The JVM of {@code bench loops}, which runs one job after the other. {@code
+ * The JVM of {@code bench loops} and {@code bench keys}, which runs one job after the other. {@code
  * tests/bench/src/loops/worker.rs} has the protocol.
  */
 public final class LoopsWorker {
@@ -63,6 +63,10 @@ public final class LoopsWorker {
 
     boolean hasDatabase() {
       return !fields.get("driver").isNull();
+    }
+
+    boolean hasKeys() {
+      return !fields.get("keys").isNull();
     }
 
     String jdbcUrl() {
@@ -113,9 +117,11 @@ public final class LoopsWorker {
         return delays();
       case "stop":
         running.stop();
+        running = () -> {};
         CALLS.set(0);
         return "";
       default:
+        DELAYS_US.clear();
         var job = new Job(new ObjectMapper().readTree(request));
         running = job.is("language", "Spring") ? LoopsSpring.start(job) : LoopsJava.start(job);
         return "";

@@ -146,7 +146,7 @@ impl Pipeline {
         self.submit_to(&self.name, partition, script);
     }
 
-    /// Queues a script, as a record without a key.
+    /// Queues a script.
     pub fn submit_to(&self, topic: &str, partition: i32, script: &Script) {
         self.submit_with(&self.producer, topic, partition, script);
     }
@@ -244,7 +244,9 @@ impl Pipeline {
 
     fn submit_with(&self, producer: &BaseProducer, topic: &str, partition: i32, script: &Script) {
         let value = script.to_json(self.script_count.fetch_add(1, Ordering::Relaxed));
-        kafka::send(producer, BaseRecord::to(topic).partition(partition).payload(value.as_bytes()));
+        let mut record = BaseRecord::to(topic).partition(partition).payload(value.as_bytes());
+        record.key = script.key.as_deref();
+        kafka::send_with_key::<str>(producer, record);
     }
 }
 

@@ -53,11 +53,16 @@ async fn main() -> Result<()> {
         Err(_) => None,
     };
 
+    let mut topic = Topic::json(env::var("TOPICS")?).when_field("kind", "order");
+    if let Ok(count) = env::var("CONTRACT_PARALLEL_KEYS") {
+        topic = topic.parallel_keys(count.parse()?);
+    }
+
     let link = Link { position: env::var("LINK")?.parse()?, output: env::var("OUTPUT")?, naive };
     Service::from_env(&env::var("GROUP")?)?
         .publishes(&link.output)
         .with_state(Arc::new(link))
-        .on(Topic::json(env::var("TOPICS")?).when_field("kind", "order"), forward)
+        .on(topic, forward)
         .run()
         .await
 }

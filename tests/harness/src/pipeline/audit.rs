@@ -25,6 +25,8 @@ struct Expectation {
     /// The whole value of its record.
     #[serde(skip)]
     bytes: Vec<u8>,
+    #[serde(skip)]
+    key: Option<Vec<u8>>,
 }
 
 /// What the database holds.
@@ -54,6 +56,17 @@ impl Pipeline {
     /// With a dead-letter topic, a row or a letter may repeat, and each letter must have the bytes of its record.
     #[track_caller]
     pub fn audit(&self) {
+        self.audit_order(|rows, _| misordered(rows));
+    }
+
+    /// As [`Pipeline::audit`], but only the rows of each key must be in offset order.
+    #[track_caller]
+    pub fn audit_keys(&self) {
+        self.audit_order(misordered_in_a_key);
+    }
+
+    #[track_caller]
+    fn audit_order(&self, check: fn(&[Position], &BTreeMap<Position, Expectation>) -> Vec<String>) {
         let expected = self.read_topics();
         assert!(!expected.is_empty(), "the topics are empty");
 
@@ -64,7 +77,7 @@ impl Pipeline {
         eventually(read, |(missing, _)| missing.is_empty());
 
         let stored = self.stored(&expected);
-        let mut problems = [wrong(&expected, &stored), misordered(&stored.rows)].concat();
+        let mut problems = [wrong(&expected, &stored), check(&stored.rows, &expected)].concat();
         problems.truncate(PROBLEMS_MAX);
         assert!(problems.is_empty(), "the audit failed:\n{}", problems.join("\n"));
     }
@@ -119,7 +132,8 @@ impl Pipeline {
                     let bytes = record.payload().unwrap_or_default().to_vec();
                     let script = serde_json::from_slice(&bytes).expect("the record is a script");
                     let position = (record.topic().to_owned(), record.partition(), record.offset());
-                    records.insert(position, Expectation { bytes, ..script });
+                    let key = record.key().map(Vec::from);
+                    records.insert(position, Expectation { bytes, key, ..script });
                 }
                 Some(Err(KafkaError::PartitionEOF(_))) => remaining -= 1,
                 Some(Err(_)) | None => {}
@@ -200,6 +214,19 @@ fn wrong(expected: &BTreeMap<Position, Expectation>, stored: &Stored) -> Vec<Str
         }
     }
     problems
+}
+
+fn misordered_in_a_key(
+    rows: &[Position],
+    expected: &BTreeMap<Position, Expectation>,
+) -> Vec<String> {
+    let mut by_key = BTreeMap::<_, Vec<_>>::new();
+    for row in rows {
+        if let Some(key) = expected.get(row).and_then(|script| script.key.as_ref()) {
+            by_key.entry(key).or_default().push(row.clone());
+        }
+    }
+    by_key.values().flat_map(|rows| misordered(rows)).collect()
 }
 
 fn misordered(rows: &[Position]) -> Vec<String> {

@@ -20,6 +20,9 @@ pub const SHARING: (&str, &str) = ("TENURE_TRANSACTION_PER_MESSAGE", "off");
 /// Makes the partitions of a service run in parallel.
 pub const PARALLEL: (&str, &str) = ("TENURE_ONE_AT_A_TIME", "off");
 
+/// Makes a worker run four keys at once.
+pub const PARALLEL_KEYS: (&str, &str) = ("CONTRACT_PARALLEL_KEYS", "4");
+
 /// The driver with which [`link_program`] starts the Rust program.
 pub const RUST_LINK: &str = "rust";
 

@@ -34,6 +34,8 @@ pub enum Outcome {
 #[must_use]
 pub struct Script {
     name: String,
+    #[serde(skip)]
+    pub(super) key: Option<String>,
     outcome: Outcome,
     stage: Option<Stage>,
     times: Option<u32>,
@@ -66,6 +68,11 @@ impl Script {
     /// Names the record in a failed audit.
     pub fn named(self, name: &str) -> Self {
         Self { name: name.to_owned(), ..self }
+    }
+
+    /// Gives the record a key.
+    pub fn key(self, key: &str) -> Self {
+        Self { key: Some(key.to_owned()), ..self }
     }
 
     /// Sets what the audit expects.

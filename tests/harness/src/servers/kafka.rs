@@ -22,6 +22,7 @@ use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::message::ToBytes;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -388,7 +389,15 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
 }
 
 /// Hands a record to the client, again while its queue is full.
-pub fn send(producer: &BaseProducer, mut record: BaseRecord<'_, (), [u8]>) {
+pub fn send(producer: &BaseProducer, record: BaseRecord<'_, (), [u8]>) {
+    send_with_key(producer, record);
+}
+
+/// As [`send`], for a record that may have a key.
+pub fn send_with_key<K: ToBytes + ?Sized>(
+    producer: &BaseProducer,
+    mut record: BaseRecord<'_, K, [u8]>,
+) {
     while let Err((error, refused)) = producer.send(record) {
         let full = KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull);
         assert_eq!(error, full, "the client refuses a record");

@@ -101,6 +101,7 @@ listen_port = {port}
 unix_socket_dir =
 pool_mode = transaction
 server_round_robin = 1
+server_login_retry = 1
 ignore_startup_parameters = extra_float_digits
 auth_type = any
 "

@@ -1,7 +1,8 @@
 //! `contract-worker DRIVER [retry | check]`: a service that runs the scripts of `tenure_harness::pipeline`.
 //!
-//! `STEPS` adds a `before` step with that concurrency, and `BATCHES` makes the handler take batches. `retry` retries the
-//! dead letters, with every script disabled. `check` runs the conformance checks of an adapter.
+//! `STEPS` adds a `before` step with that concurrency, `CONTRACT_PARALLEL_KEYS` runs that many keys at once, and `BATCHES`
+//! makes the handler take batches. `retry` retries the dead letters, with every script disabled. `check` runs the
+//! conformance checks of an adapter.
 
 mod adapters;
 mod drivers;
@@ -90,6 +91,9 @@ fn topics<X: Driver>() -> Result<Vec<Topic<Script>>> {
         let mut topic = Topic::decoded(name, decode::<X>);
         if let Ok(concurrency) = env::var("STEPS") {
             topic = topic.before(concurrency.parse()?, before::<X>);
+        }
+        if let Ok(count) = env::var("CONTRACT_PARALLEL_KEYS") {
+            topic = topic.parallel_keys(count.parse()?);
         }
         topics.push(topic);
     }

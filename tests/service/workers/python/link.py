@@ -48,5 +48,9 @@ async def forward_async(order: tenure.Message, tx: driver.transaction):
 
 
 handler = forward_async if inspect.iscoroutinefunction(driver.outside) else forward
-service.on(os.environ["TOPICS"], when_field={"kind": "order"})(handler)
+options = {"when_field": {"kind": "order"}}
+if count := os.environ.get("CONTRACT_PARALLEL_KEYS"):
+    options["parallel_keys"] = int(count)
+
+service.on(os.environ["TOPICS"], **options)(handler)
 service.run()

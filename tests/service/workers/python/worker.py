@@ -107,18 +107,21 @@ def handle_batch(messages: list[tenure.Message], tx: driver.transaction):
 
 def create_service(database):
     service = tenure.Service.from_env(os.environ["GROUP"], database=database)
-    step = {}
+    options = {}
     if concurrency := os.environ.get("STEPS"):
-        step = {"before": before_async if is_async else before, "concurrency": int(concurrency)}
+        options = {"before": before_async if is_async else before, "concurrency": int(concurrency)}
+    if count := os.environ.get("CONTRACT_PARALLEL_KEYS"):
+        options["parallel_keys"] = int(count)
+
     for topic in os.environ["TOPICS"].split(","):
         if not has_database:
-            register = service.on(topic, decoder=decode, **step)
+            register = service.on(topic, decoder=decode, **options)
             register(handle_alone_async if is_async else handle_alone)
         elif "BATCHES" in os.environ:
-            register = service.on_batch(topic, decoder=decode, **step)
+            register = service.on_batch(topic, decoder=decode, **options)
             register(handle_batch_async if is_async else handle_batch)
         else:
-            service.on(topic, decoder=decode, **step)(handle_async if is_async else handle)
+            service.on(topic, decoder=decode, **options)(handle_async if is_async else handle)
     return service
 
 

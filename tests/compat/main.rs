@@ -14,6 +14,7 @@ mod flags;
 mod forwarding;
 mod identity;
 mod java;
+mod keys;
 mod letter_topic;
 mod local;
 mod metrics;

@@ -2,13 +2,14 @@
 //!
 //! Records are scripts that tell a worker what to do, and each test audits the database against the topic. To add a
 //! driver, teach `workers/contract/drivers.rs`, `workers/python/drivers.py` or a `tenure.contract.Driver` to run a statement, and add
-//! a row below.
+//! a row below and in `contract/keys.rs`.
 
 mod adapters;
 mod deadline;
 mod faults;
 mod gate;
 mod isolation;
+mod keys;
 mod letters;
 mod local;
 mod logs;

@@ -20,6 +20,7 @@ mod example;
 mod faults;
 mod health;
 mod interface;
+mod keys;
 mod letters;
 mod local;
 mod members;

@@ -3,6 +3,7 @@
 mod chain;
 mod encoding;
 mod faults;
+mod keys;
 mod moves;
 mod privileges;
 mod progress;

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use tenure_harness::pipeline::driver::{Driver, Language};
+use tenure_harness::pipeline::driver::{Driver, Language, PARALLEL_KEYS};
 use tenure_harness::pipeline::{Database, Dialect, LONG_LEASE, LONG_PAUSES, Pipeline, Worker};
 use tenure_harness::servers::{PgBouncer, Postgres, repository, require};
 use tenure_harness::tier::{seed, seed_count};
@@ -28,11 +28,14 @@ use self::runner::{Failure, Runner};
 use self::target::Target;
 
 /// The end of a URL that tells a worker to configure its library for PgBouncer.
-const POOLED: &str = "?application_name=pooled";
+pub(super) const POOLED: &str = "?application_name=pooled";
 
 const FULL_COUNT: usize = 2000;
 const SAMPLE_COUNT: usize = 20;
 const PARTITIONS: u16 = 24;
+
+const FULL_COUNT_WITH_KEYS: usize = 500;
+const PARTITIONS_WITH_KEYS: u16 = 6;
 
 /// A failure ends the test after at most this many programs.
 const ROUND_PROGRAMS: usize = 250;
@@ -44,12 +47,24 @@ const SHRINKING_MAX: Duration = Duration::from_secs(30);
 
 pub(super) fn generated_handlers_stay_inside_the_fence(driver: Driver) {
     let Some(pipeline) = driver.pipeline(PARTITIONS) else { return };
-    start_and_check(driver, &pipeline);
+    start_and_check(driver, &pipeline, &[], FULL_COUNT);
 }
 
 pub(super) fn generated_handlers_stay_inside_the_fence_behind_a_pooler(driver: Driver) {
     let Some((_pooler, pipeline)) = behind_a_pooler(driver, PARTITIONS) else { return };
-    start_and_check(driver, &pipeline);
+    start_and_check(driver, &pipeline, &[], FULL_COUNT);
+}
+
+pub(super) fn generated_handlers_of_parallel_keys_stay_inside_the_fence(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(PARTITIONS_WITH_KEYS) else { return };
+    start_and_check(driver, &pipeline, &[PARALLEL_KEYS], FULL_COUNT_WITH_KEYS);
+}
+
+pub(super) fn generated_handlers_of_parallel_keys_stay_inside_the_fence_behind_a_pooler(
+    driver: Driver,
+) {
+    let Some((_pooler, pipeline)) = behind_a_pooler(driver, PARTITIONS_WITH_KEYS) else { return };
+    start_and_check(driver, &pipeline, &[PARALLEL_KEYS], FULL_COUNT_WITH_KEYS);
 }
 
 #[test]
@@ -91,7 +106,12 @@ pub(super) fn behind_a_pooler(
     Some((pooler, pipeline))
 }
 
-fn start_and_check(driver: Driver, pipeline: &Pipeline) {
+fn start_and_check(
+    driver: Driver,
+    pipeline: &Pipeline,
+    options: &[(&str, &str)],
+    full_count: usize,
+) {
     // A long batch would repeat its first messages for each of the many failures.
     let mut variables = vec![
         LONG_LEASE,
@@ -99,12 +119,13 @@ fn start_and_check(driver: Driver, pipeline: &Pipeline) {
         ("TENURE_DEAD_LETTERS_IN_A_ROW", "1000"),
         ("TENURE_BATCH_RECORDS", "8"),
     ];
+    variables.extend(options);
     if driver.dialect == Dialect::Mysql {
         variables.push(MYSQL_DEADLINE);
     }
 
     let worker = driver.start(pipeline, &variables);
-    check(driver, pipeline, &worker, seed_count(FULL_COUNT));
+    check(driver, pipeline, &worker, seed_count(full_count));
 }
 
 /// Runs the programs that have ever failed, and `count` new ones.

@@ -20,6 +20,9 @@ const EVIDENCE_DELAY_MAX: Duration = Duration::from_secs(10);
 /// The longest deadline of a worker's calls, which follows from `LONG_PAUSES`.
 const CALL_DEADLINE: Duration = Duration::from_secs(10 * 60);
 
+/// With parallel keys, several programs of a partition run at once.
+const KEY_COUNT: usize = 7;
+
 /// A partition and an offset.
 type Position = (usize, usize);
 
@@ -106,7 +109,8 @@ impl<'a> Runner<'a> {
         for (id, program) in (self.next_id..).zip(programs) {
             let partition = id % self.partition_count;
             let record = encode(self.target, id, program);
-            self.pipeline.send(partition.try_into().unwrap(), "key", Some(&record));
+            let key = (id % KEY_COUNT).to_string();
+            self.pipeline.send(partition.try_into().unwrap(), &key, Some(&record));
             positions.insert(id, (partition, ends[partition]));
             ends[partition] += 1;
         }

@@ -130,13 +130,13 @@ fn keeps_metadata(cluster: &Cluster, load: &Load) -> bool {
 fn nodes_upgraded_one_by_one_under_load_have_equal_states_and_change_the_rule_when_the_last_one_is_up()
  {
     let _turn = gate(false);
-    assert_eq!(NEWEST, FeatureLevel(8), "this is a build with the next level");
+    assert_eq!(NEWEST, FeatureLevel(9), "this is a build with the next level");
     let mut nodes = Mixed::start();
     let load = Load::start(nodes.cluster.addresses(), Shape { ttl_ms: 10_000, ..Shape::default() });
     let before = load.report();
     nodes.compare(COMPARISONS);
     for node in 1..=3 {
-        assert_eq!(nodes.level(), FeatureLevel(7), "an old node still runs");
+        assert_eq!(nodes.level(), FeatureLevel(8), "an old node still runs");
         assert!(!keeps_metadata(&nodes.cluster, &load));
         nodes.upgrade(node).unwrap();
         nodes.cluster.wait_until_level();
@@ -144,7 +144,7 @@ fn nodes_upgraded_one_by_one_under_load_have_equal_states_and_change_the_rule_wh
         nodes.assert_all_run();
         tell(format_args!("node {node} upgraded, raft leader {}", nodes.leader()));
     }
-    assert!(happens(|| nodes.level() == FeatureLevel(8)), "all nodes know it");
+    assert!(happens(|| nodes.level() == FeatureLevel(9)), "all nodes know it");
     // Three commits, and each partition has had one with metadata under the new rule.
     load.wait_for_more(30);
     assert!(keeps_metadata(&nodes.cluster, &load));
@@ -158,7 +158,7 @@ fn nodes_upgraded_one_by_one_under_load_have_equal_states_and_change_the_rule_wh
     nodes.cluster.run(3);
     let (code, output) = nodes.cluster.wait_for_end(3);
     assert_eq!(code, Some(1), "{output}");
-    assert!(output.contains("feature level 8, this version knows up to 7"), "{output}");
+    assert!(output.contains("feature level 9, this version knows up to 8"), "{output}");
     let report = load.finish();
     assert!(report.complaints.is_empty(), "{:#?}", report.complaints);
     assert_eq!(report.epochs, before.epochs, "nothing has moved");

@@ -17,7 +17,7 @@ use crate::decide::{Decided, Verdict};
 use crate::{Command, Event, Rejection, Reply, State};
 
 /// The highest level whose rules this build knows.
-pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 8 } else { 7 });
+pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 9 } else { 8 });
 
 /// The lowest level at which this build serves requests. Below it, a node only replays its log and raises the level.
 pub const OLDEST_SERVED: FeatureLevel = FeatureLevel(7);
@@ -86,7 +86,7 @@ impl Rule {
             Self::SecondOpinions | Self::Letters => FeatureLevel(6),
             Self::UndoneRetries | Self::Rollouts => FeatureLevel(7),
             #[cfg(feature = "next-level")]
-            Self::KeptMetadata => FeatureLevel(8),
+            Self::KeptMetadata => FeatureLevel(9),
         }
     }
 }

@@ -21,6 +21,7 @@ mod acts;
 mod connection;
 mod grants;
 mod reports;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

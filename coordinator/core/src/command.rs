@@ -11,6 +11,7 @@ use tenure_model::{
 };
 
 use crate::fault::{Fault, LogPosition, Observation};
+use crate::finished::Finished;
 use crate::home_offset::HomeOffset;
 use crate::intent::{IntentId, Scope};
 use crate::lineage::ClusterId;
@@ -277,6 +278,9 @@ pub struct Release {
     /// From feature level 6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub objection: Option<Objection>,
+    /// From feature level 8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub finished: Option<Finished>,
 }
 
 /// What went wrong with a partition at its owner.

@@ -12,6 +12,7 @@ use tenure_model::{
 use crate::bisection::Bisection;
 use crate::command::{Failure, OffsetCommit, PatternId, ReleaseReason, TargetChange};
 use crate::fault::{Divergence, LogPosition};
+use crate::finished::Finished;
 use crate::history::ChangeKind;
 use crate::home_offset::HomeOffset;
 use crate::intent::{Intent, IntentId};
@@ -254,6 +255,12 @@ pub enum Event {
         group: GroupId,
         partition: Partition,
         offset: HomeOffset,
+    },
+    FinishedRecordsStored {
+        group: GroupId,
+        partition: Partition,
+        epoch: Epoch,
+        finished: Finished,
     },
     /// A trial begins. `None`: the search has ended.
     BisectionChanged {
@@ -534,6 +541,7 @@ impl Event {
             | Self::PartitionProgressed { group, .. }
             | Self::PositionStored { group, .. }
             | Self::HomeOffsetStored { group, .. }
+            | Self::FinishedRecordsStored { group, .. }
             | Self::BisectionChanged { group, .. }
             | Self::TrialExtended { group, .. }
             | Self::PartitionBlamed { group, .. }
@@ -641,6 +649,7 @@ impl Event {
             | Self::PartitionProgressed { .. }
             | Self::PositionStored { .. }
             | Self::HomeOffsetStored { .. }
+            | Self::FinishedRecordsStored { .. }
             | Self::TrialExtended { .. }
             | Self::PartitionBlamed { .. }
             | Self::TopicDisputed { .. }

@@ -303,11 +303,17 @@ impl State {
                 let home = self.groups.get(group).map(|group| group.settings.home);
                 let incarnation = self.incarnation;
                 let keeps_home_offset = self.keeps_home_offsets(group);
+                let keeps_finished = !self.old_metadata_is_opaque();
                 self.change_partition(group, *partition, |state| {
                     if let Some(reset) = reset.as_ref().filter(|_| keeps_home_offset) {
                         state.reset_home_offset(reset.stage);
                     }
-                    state.set_reset(reset.as_ref(), home.unwrap_or_default(), incarnation);
+                    state.set_reset(
+                        reset.as_ref(),
+                        home.unwrap_or_default(),
+                        incarnation,
+                        keeps_finished,
+                    );
                 });
             }
             Event::PartitionStopped { group, partition, divergence } => {
@@ -325,6 +331,11 @@ impl State {
             }
             Event::HomeOffsetStored { group, partition, offset } => {
                 self.change_partition(group, *partition, |state| state.home_offset = Some(*offset));
+            }
+            Event::FinishedRecordsStored { group, partition, epoch, finished } => {
+                self.change_partition(group, *partition, |state| {
+                    state.store_finished(*epoch, *finished)
+                });
             }
             Event::BisectionChanged { group, bisection } => {
                 self.change_group(group, |group, timing| {

@@ -10,6 +10,8 @@
 use serde::{Deserialize, Serialize};
 use tenure_model::{NextOffset, OffsetTarget};
 
+use crate::finished::Finished;
+
 /// The class of a failure, as the owner reported it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fault {
@@ -71,4 +73,6 @@ pub enum Observation {
     Committed { next_offset: NextOffset, leader_epoch: Option<i32> },
     /// The owner was lost, and this is the last offset that it reported as committed in a sink. From feature level 3.
     LostAt(NextOffset),
+    /// The same of an owner with a window, in any home. From feature level 8.
+    LostWith { committed: Option<NextOffset>, finished: Finished },
 }

@@ -11,6 +11,7 @@ use tenure_model::{Epoch, GroupId, Index, MemberId, Partition, RequestId, Timest
 
 use crate::State;
 use crate::event::{Event, FreeCause, OperatorAction};
+use crate::finished::Finished;
 use crate::opinion::Finding;
 use crate::records::{LabelSetId, Records};
 use crate::state::{Ownership, PartitionState};
@@ -57,6 +58,9 @@ pub struct PastGrants {
     pub grants: VecDeque<PastGrant>,
     /// End of the newest grant that is forgotten. What was before is not known.
     pub forgotten: Moment,
+    /// Of the grants that finished records beyond their offset. From feature level 8.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub finished: BTreeMap<Epoch, Finished>,
 }
 
 /// A grant, ended or not.
@@ -237,15 +241,16 @@ impl PartitionState {
 
     /// Makes room in a full history at the expense of the oldest grant that processed no records.
     pub(crate) fn drop_empty_grant(&mut self, past_max: usize) {
-        let Some(PastGrants { grants, .. }) = self.past.as_deref_mut() else { return };
-        if grants.len() < past_max || grants.iter().all(PastGrant::is_empty) {
+        let Some(PastGrants { grants, finished, .. }) = self.past.as_deref_mut() else { return };
+        let is_empty = |grant: &PastGrant| grant.is_empty() && !finished.contains_key(&grant.epoch);
+        if grants.len() < past_max || grants.iter().all(is_empty) {
             return;
         }
 
         // The first grant has no predecessor to mark the gap, and quarantine counts the expired ones at the end.
         let expired = grants.iter().rev().take_while(|grant| grant.cause == FreeCause::Expired);
         let mut candidates = 1..grants.len() - expired.count().min(past_max / 2);
-        if let Some(index) = candidates.find(|index| grants[*index].is_empty()) {
+        if let Some(index) = candidates.find(|index| is_empty(&grants[*index])) {
             grants.remove(index);
             grants[index - 1].precedes_gap = true;
         }
@@ -306,7 +311,7 @@ impl PartitionState {
 }
 
 impl PastGrant {
-    /// Whether its owner is known to have processed no record.
+    /// Whether its owner is known not to have moved the offset.
     pub(crate) fn is_empty(&self) -> bool {
         self.records.first == self.records.next
     }

@@ -14,6 +14,7 @@ use tenure_model::FeatureLevel;
 
 use crate::command::{JoinGroup, LetterChange};
 use crate::decide::{Decided, Verdict};
+use crate::fault::Observation;
 use crate::{Command, Event, Rejection, Reply, State};
 
 /// The highest level whose rules this build knows.
@@ -63,6 +64,8 @@ pub(crate) enum Rule {
     UndoneRetries,
     /// A group remembers its event types and which members are new. A move need not wait for a hung member.
     Rollouts,
+    /// Records that are finished beyond an offset are remembered, and only a backward move clears their metadata.
+    FinishedRecords,
     /// An offset committed without metadata keeps the metadata committed before it.
     #[cfg(feature = "next-level")]
     KeptMetadata,
@@ -85,6 +88,7 @@ impl Rule {
             Self::Patterns | Self::GroupRequests => FeatureLevel(5),
             Self::SecondOpinions | Self::Letters => FeatureLevel(6),
             Self::UndoneRetries | Self::Rollouts => FeatureLevel(7),
+            Self::FinishedRecords => FeatureLevel(8),
             #[cfg(feature = "next-level")]
             Self::KeptMetadata => FeatureLevel(9),
         }
@@ -98,6 +102,11 @@ pub fn minimum_level(command: &Command) -> FeatureLevel {
     let rule = match command {
         Command::JoinGroup(join) => return minimum_level_of_join(join),
         Command::IdentifyCluster { .. } => Rule::ClusterId,
+        Command::RecordObservations { observations }
+            if observations.iter().any(|(_, one)| matches!(one, Observation::LostWith { .. })) =>
+        {
+            Rule::FinishedRecords
+        }
         Command::RecordObservations { .. } | Command::RetryPartitions(_) => Rule::Faults,
         Command::ResetOffsets(reset) if reset.shift.is_some() => Rule::HomeOffsets,
         Command::AnnounceStop { .. } => Rule::Continuity,

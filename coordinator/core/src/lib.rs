@@ -17,6 +17,7 @@ pub mod deadline;
 pub mod event;
 pub mod event_types;
 pub mod fault;
+pub mod finished;
 pub mod history;
 pub mod home_offset;
 pub mod intent;

@@ -45,7 +45,9 @@ impl Ended<'_> {
     pub(crate) fn grant_of<'s>(&self, state: &'s PartitionState) -> Option<&'s PastGrant> {
         let is_own = |name| name == self.member || Some(name) == self.predecessor;
         let has_expired = |grant: &&PastGrant| grant.cause == FreeCause::Expired;
-        let is_empty_handoff = |grant: &PastGrant| grant.cause.is_orderly() && grant.is_empty();
+        let is_empty_handoff = |grant: &PastGrant| {
+            grant.cause.is_orderly() && grant.is_empty() && !state.has_finished_under(grant.epoch)
+        };
 
         let row = state.recent_grants().take_while(|it| has_expired(it) || is_empty_handoff(it));
         row.filter(has_expired).find(|grant| is_own(&grant.member))

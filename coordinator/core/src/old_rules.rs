@@ -83,6 +83,7 @@ impl State {
                 return self.follows(Rule::Faults);
             }
             Event::HomeOffsetStored { .. } => return self.follows(Rule::HomeOffsets),
+            Event::FinishedRecordsStored { .. } => return self.follows(Rule::FinishedRecords),
             Event::LossRecorded { .. } => return self.follows(Rule::Rejoins),
             Event::MemberJudged { finding: Finding::Hung, .. } => {
                 return self.follows(Rule::Rollouts);
@@ -177,6 +178,11 @@ impl State {
     /// A silent owner extends a trial by its whole duration.
     pub(crate) fn old_wait_for_silent_owner_ms(&self, bisection: &Bisection) -> Option<u64> {
         (!self.follows(Rule::Rejoins)).then_some(bisection.trial_ms)
+    }
+
+    /// Whether every reset clears an offset's metadata and every rewind stores its own, whatever they contain.
+    pub(crate) fn old_metadata_is_opaque(&self) -> bool {
+        !self.follows(Rule::FinishedRecords)
     }
 
     /// Every quarantine lasts `quarantine_ms`.

@@ -20,6 +20,7 @@ use tenure_model::{
     Incarnation, Index, LabelName, MemberId, NextOffset, OffsetTarget, Partition, Timestamp,
 };
 
+use crate::finished::Finished;
 use crate::history::{Grant, PastGrant};
 use crate::state::{Group, Member, PartitionState};
 
@@ -120,6 +121,10 @@ impl PartitionState {
 
     /// Its owner goes back, or ahead, by itself.
     pub(crate) fn rewind_records(&mut self, from: NextOffset, to: NextOffset) {
+        if to < from {
+            self.clear_finished_from(to);
+        }
+
         let Records { first, next } = &mut self.records;
         if let Some(first) = first {
             *first = to.min(*first);
@@ -206,12 +211,13 @@ impl Group {
 
     /// What the selected owners have handled and nobody since, of each partition from `from` on, in order; only where there
     /// is something, or where the history is too short to tell. `position` says how far the present owner of a partition has
-    /// come, where the coordinator does not keep its offset.
+    /// come, where the coordinator does not keep its offset, and `finished` what it has finished beyond that.
     pub fn handled<'a>(
         &'a self,
         selection: &'a Selection,
         from: Option<Partition>,
         position: impl Fn(Partition) -> Option<NextOffset> + 'a,
+        finished: impl Fn(Partition) -> Option<Finished> + 'a,
     ) -> impl Iterator<Item = (Partition, Handled)> + 'a {
         let has_all = |labels: &Labels| {
             selection.labels.iter().all(|(name, value)| labels.get(name) == Some(value))
@@ -250,7 +256,7 @@ impl Group {
             if forgotten.time > since && may_have_had {
                 known_from = known_from.max(Some(forgotten.time));
             }
-            let handled = handled(state, &grants, position(*partition));
+            let handled = handled(state, &grants, position(*partition), finished(*partition));
             let handled = Handled { known_from, ..handled };
             let has_news = handled.first.is_some() || known_from.is_some();
             has_news.then_some((*partition, handled))
@@ -289,6 +295,7 @@ fn handled(
     state: &PartitionState,
     grants: &[(Grant, bool)],
     position: Option<NextOffset>,
+    reported: Option<Finished>,
 ) -> Handled {
     if !grants.iter().any(|(grant, is_selected)| *is_selected && grant.records.first.is_some()) {
         return Handled::default();
@@ -313,20 +320,36 @@ fn handled(
         // However far that one came: this one has handled it since.
         open = open.map(|open| if (first..next).contains(&open) { next } else { open });
         // Who handled a record last is what counts.
-        let before = spans.iter().flat_map(|span| {
-            let left = Span { next: span.next.min(first), ..*span };
-            let right = Span { first: span.first.max(next), ..*span };
-            [left, right]
-        });
-        spans = before.filter(|span| span.first < span.next).collect();
-        spans.push(Span { first, next, member, is_selected: *is_selected });
+        overwrite(&mut spans, Span { first, next, member, is_selected: *is_selected });
     }
+
+    // Later owners pass the records that are finished beyond an offset without handling them.
+    let is_moving_back = state.position(position).is_some_and(|now| place < now.get());
+    let released = state.home_offset.filter(|_| place == u64::MAX);
+    let offset = released.map_or(place, |home| home.next_offset.get());
+    let mut selected_ahead = 0;
+    for (grant, _) in grants.iter().filter(|(_, is_selected)| *is_selected) {
+        let Some(finished) = state.finished_by(grant, reported) else { continue };
+        let first = finished.offset.get() + 1;
+        let next = finished.end.get().max(first);
+        overwrite(&mut spans, Span { first, next, member: &grant.member, is_selected: true });
+        if !is_moving_back {
+            selected_ahead = selected_ahead.max(finished.count_from(offset));
+        }
+    }
+    let all_ahead = reported.map_or_else(|| state.finished_count(offset), |all| all.count);
+    let others_ahead = if is_moving_back { 0 } else { all_ahead.saturating_sub(selected_ahead) };
+
+    // Only a backward move makes finished records unfinished, so that also repeats the record before the offset.
+    let step_back = (selected_ahead > 0).then(|| offset.saturating_sub(1));
+
     // What comes after the place where the partition is read comes anyway.
     let spans = spans.into_iter().map(|span| Span { next: span.next.min(place), ..span });
     let spans: Vec<Span<'_>> = spans.filter(|span| span.first < span.next).collect();
     let open = open.filter(|first| *first < place);
     let selected = spans.iter().filter(|span| span.is_selected);
-    let Some(first) = selected.clone().map(|span| span.first).chain(open).min() else {
+    let Some(first) = selected.clone().map(|span| span.first).chain(open).chain(step_back).min()
+    else {
         return Handled::default();
     };
     let count: u64 = selected.map(|span| span.next - span.first).sum();
@@ -346,10 +369,21 @@ fn handled(
     let is_counted = open.is_none() && place != u64::MAX;
     Handled {
         first: NextOffset::new(first).ok(),
-        count: open.is_none().then_some(count),
-        by_others,
+        count: open.is_none().then_some(count + selected_ahead),
+        by_others: by_others + others_ahead,
         others,
         left_out: if is_counted { place - first - count - by_others } else { 0 },
         known_from: None,
     }
+}
+
+/// Adds `new`, and removes its records from the other spans.
+fn overwrite<'a>(spans: &mut Vec<Span<'a>>, new: Span<'a>) {
+    let before = spans.iter().flat_map(|span| {
+        let left = Span { next: span.next.min(new.first), ..*span };
+        let right = Span { first: span.first.max(new.next), ..*span };
+        [left, right]
+    });
+    *spans = before.filter(|span| span.first < span.next).collect();
+    spans.push(new);
 }

@@ -16,6 +16,7 @@
 use serde::{Deserialize, Serialize};
 use tenure_model::{Home, Incarnation, OffsetMove, OffsetTarget, RequestId};
 
+use crate::finished::lists_finished_records;
 use crate::history::Moment;
 use crate::state::{Committed, PartitionState};
 
@@ -35,6 +36,9 @@ pub struct OffsetReset {
     /// The home holds a copy of the skipped record. From feature level 6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_kept: bool,
+    /// The records beyond the old offset that were finished, and no longer are. From feature level 8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cleared_count: Option<u64>,
 }
 
 /// How far a reset has come.
@@ -88,12 +92,18 @@ impl PartitionState {
         (!leaves_it).then_some(reset)
     }
 
+    /// Whether a move makes all records beyond the new offset unfinished. After a truncation, others may have their offsets.
+    pub(crate) fn is_cleared_by(&self, found: OffsetMove) -> bool {
+        Some(found.to) < found.from || self.divergence.is_some()
+    }
+
     /// Where the coordinator is the home of the offset, that moves in the entry that says so.
     pub(crate) fn set_reset(
         &mut self,
         reset: Option<&OffsetReset>,
         home: Home,
         incarnation: Incarnation,
+        keeps_finished: bool,
     ) {
         if let Some(ResetStage::Found(OffsetMove { from: Some(from), .. })) =
             reset.map(|reset| reset.stage)
@@ -105,6 +115,12 @@ impl PartitionState {
         let stage = reset.map(|reset| reset.stage).filter(|_| was_begun);
         let Some(ResetStage::Done(found)) = stage else { return };
         self.home_initialised = true;
+
+        let is_cleared = self.is_cleared_by(found);
+        if is_cleared {
+            self.clear_finished_from(found.to);
+        }
+
         if found.from != Some(found.to) || self.divergence.is_some() {
             self.position = None;
         }
@@ -114,6 +130,13 @@ impl PartitionState {
         }
         let Some(epoch) = self.epoch.filter(|_| home == Home::Coordinator) else { return };
         let before = self.committed.take();
+
+        // A skip must not repeat the records that are finished beyond it. Other metadata describes only the old offset.
+        let is_kept = |before: &&Committed| {
+            keeps_finished && !is_cleared && lists_finished_records(&before.metadata)
+        };
+        let metadata = before.as_ref().filter(is_kept).map(|before| before.metadata.clone());
+
         self.committed = Some(Committed {
             next_offset: found.to,
             epoch,
@@ -122,8 +145,7 @@ impl PartitionState {
                 .filter(|before| before.epoch == epoch)
                 .map(|before| before.sequence)
                 .unwrap_or_default(),
-            // What lay beside the old offset says nothing of the new one.
-            metadata: Vec::new(),
+            metadata: metadata.unwrap_or_default(),
             rewinds: before.map(|before| before.rewinds).unwrap_or_default(),
         });
     }

@@ -49,6 +49,7 @@ fn release() -> Release {
         position: None,
         home_offset: None,
         objection: None,
+        finished: None,
     }
 }
 

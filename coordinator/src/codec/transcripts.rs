@@ -7,6 +7,7 @@
 
 mod crashes;
 mod faults;
+mod finished;
 mod letters;
 mod opinions;
 mod patterns;
@@ -137,6 +138,7 @@ fn newest_transcripts() -> Vec<(&'static str, String)> {
         ("story", play(NEWEST, story)),
         ("walk", play(NEWEST, walk(NEWEST))),
         ("faults", play(NEWEST, faults::commands())),
+        ("finished", finished::play(NEWEST).text),
         ("rejoins", rejoins::transcript(NEWEST)),
         ("opinions", opinions::transcript(NEWEST)),
         ("rollouts", rollouts::rollout(NEWEST).text),
@@ -431,6 +433,7 @@ impl Dice {
             position: None,
             home_offset: None,
             objection: None,
+            finished: None,
         }
     }
 

@@ -128,6 +128,7 @@ impl v1::leases_server::Leases for Services {
             position: None,
             home_offset: None,
             objection: None,
+            finished: None,
         });
         let leave = Command::LeaveGroup(LeaveGroup {
             group: named.group.clone(),

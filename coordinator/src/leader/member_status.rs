@@ -15,6 +15,7 @@ use super::concern::{Concern, Opinion};
 use super::handler_times::{HandlerReport, Slowness};
 use super::reported_ends::ReportedEnd;
 use super::waits::Waits;
+use super::window::{BlockCause, BlockedRecord, Window};
 use crate::naming::partition_name;
 
 /// Phase of a held partition, as its member says it.
@@ -76,6 +77,8 @@ pub struct Held {
     pub hindrance: Option<Box<Hindrance>>,
     /// The failed runs of the handler under this grant; 0 if the member does not report them.
     pub failed_runs: u32,
+    /// Set if its records finish out of order.
+    pub window: Option<Box<Window>>,
 }
 
 /// Why a partition waits, although nothing fails and its owner reaches the source.
@@ -98,9 +101,31 @@ pub enum Hindrance {
 }
 
 impl Held {
-    /// The offset that lag and throughput are measured at. The position stands in for an unknown committed offset.
-    pub fn progress(&self) -> u64 {
+    /// The committed offset, or the position if that is unknown.
+    pub fn offset(&self) -> u64 {
         self.committed.map_or(self.position, NextOffset::get)
+    }
+
+    /// What lag and throughput are measured at: the offset, plus the records that are finished beyond it.
+    pub fn progress(&self) -> u64 {
+        self.offset().max(self.window.as_ref().map_or(0, |window| window.finished.progress()))
+    }
+
+    /// Whether it has read records that are being worked on. A record that waits for its retry is not.
+    pub fn is_busy(&self) -> bool {
+        let Some(window) = &self.window else { return self.position > self.offset() };
+        window.unfinished_count > 0
+            && self.blocked().is_none_or(|blocked| blocked.cause == BlockCause::Slow)
+    }
+
+    /// Whether all its lag is paused or waits behind a paused record, so that no faster owner would reduce it.
+    pub fn only_waits(&self) -> bool {
+        self.window.as_ref().is_some_and(|window| window.only_waits)
+    }
+
+    /// The oldest record that holds up its key.
+    pub fn blocked(&self) -> Option<&BlockedRecord> {
+        self.window.as_ref()?.blocked.as_ref()
     }
 
     /// The records that wait; 0 if the end is unknown.

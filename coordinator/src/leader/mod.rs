@@ -37,6 +37,7 @@ mod silences;
 pub mod static_members;
 mod unreported;
 pub mod waits;
+pub mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -48,9 +48,16 @@ impl Observations {
 
     /// Takes the last heartbeat of a member that is gone. The state decides which of its offsets are still of use.
     pub(super) fn add_lost(&mut self, from: &MemberRef, held: &[Held]) {
-        for &Held { partition, epoch, committed, .. } in held {
+        for &Held { partition, epoch, committed, ref window, .. } in held {
+            let observation = match window {
+                Some(window) => {
+                    Some(Observation::LostWith { committed, finished: window.finished })
+                }
+                None => committed.map(Observation::LostAt),
+            };
+
             let grant = GrantRef { group: from.group.clone(), partition, epoch };
-            self.pending.extend(committed.map(|committed| (grant, Observation::LostAt(committed))));
+            self.pending.extend(observation.map(|observation| (grant, observation)));
         }
     }
 
@@ -62,6 +69,9 @@ impl Observations {
     ) -> Vec<(GrantRef, Observation)> {
         if now < self.due_at || self.pending.is_empty() {
             return Vec::new();
+        }
+        if !state.stores_finished_records() {
+            self.pending.retain(|_, observation| omit_finished(observation));
         }
         self.pending.retain(|grant, observation| state.is_changed_by(grant, *observation));
         self.due_at = now.after(BATCH_MS);
@@ -76,6 +86,14 @@ impl Observations {
 fn divergence(held: &Held) -> Option<Checkpoint> {
     let Fault::LogDiverged(divergence) = held.fault? else { return None };
     Some((held.partition, held.epoch, Observation::Diverged(divergence)))
+}
+
+/// Reduces an observation to what a node of the previous release can decode. Returns false if nothing remains.
+fn omit_finished(observation: &mut Observation) -> bool {
+    let Observation::LostWith { committed, .. } = *observation else { return true };
+    let Some(committed) = committed else { return false };
+    *observation = Observation::LostAt(committed);
+    true
 }
 
 const fn is_urgent(observation: Observation) -> bool {

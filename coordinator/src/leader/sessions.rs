@@ -153,6 +153,7 @@ fn running<'a>(
         fault: None,
         hindrance: None,
         failed_runs: 0,
+        window: None,
         committed: uncommitted
             .checked_sub(1)
             .and_then(|count| NextOffset::new(position.checked_sub(count)?).ok()),

@@ -36,6 +36,7 @@ pub enum Evidence {
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
     pub partition: Partition,
+    /// Includes the records that are finished beyond the offset.
     pub committed: Option<u64>,
     pub evidence: Evidence,
 }

@@ -102,6 +102,7 @@ pub(super) fn partition_state(old: old::PartitionState) -> Converted<PartitionSt
         other => return Err(format!("unknown ownership {other}").into()),
     };
     let past = PastGrants {
+        finished: Default::default(),
         grants: old.past.iter().map(past_grant).collect::<Converted<_>>()?,
         forgotten: moment(old.forgotten_at, old.forgotten_unix_ms),
     };

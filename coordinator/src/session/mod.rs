@@ -7,5 +7,6 @@ pub mod join;
 mod open;
 mod racks;
 pub mod validate;
+mod window;
 
 pub use open::{Action, ActionId, Received, Session, action_result};

@@ -27,6 +27,7 @@ use tenure_proto::convert::{
 use tenure_proto::v1;
 
 use super::handlers::objection;
+use super::window::window;
 use crate::leader::member_status::{Held, Hindrance, Phase};
 use crate::leader::sessions::{Checkpoint, Report};
 
@@ -266,6 +267,12 @@ fn held(wire: &[v1::HeldPartition]) -> Result<Vec<Held>, Malformed> {
                 failed_runs: held.failed_runs,
                 fault: fault(FIELD, held.fault)?.filter(|_| is_attempted),
                 hindrance: hindrance(FIELD, held)?.map(Box::new),
+                window: held
+                    .window
+                    .as_ref()
+                    .map(|wire| window(FIELD, wire))
+                    .transpose()?
+                    .map(Box::new),
                 committed: held.committed.map(|next| next_offset(FIELD, next)).transpose()?,
                 end_offset: match held.end_offset {
                     Some(end) => Some(next_offset(FIELD, end)?.get()),
@@ -362,6 +369,7 @@ fn releases(field: &'static str, wire: &[v1::Released]) -> Result<Vec<Release>, 
         .map(|released| {
             let offset = released.next_offset.map(|offset| next_offset(field, offset));
             let epoch = epoch(field, released.epoch)?;
+            let window = released.window.as_ref().map(|wire| window(field, wire)).transpose()?;
             Ok(Release {
                 partition: seen.once_at(partition(field, released.partition.as_ref())?, epoch)?,
                 epoch,
@@ -369,6 +377,7 @@ fn releases(field: &'static str, wire: &[v1::Released]) -> Result<Vec<Release>, 
                 reason: release_reason(field, released.reason)?,
                 position: released.position.map(|wire| position(field, wire)).transpose()?,
                 home_offset: home_offset(field, released)?,
+                finished: window.map(|window| window.finished),
                 objection: released
                     .objection
                     .as_ref()

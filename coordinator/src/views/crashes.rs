@@ -29,7 +29,12 @@ pub(super) fn crashing_record(group: &Group, partition: &PartitionState) -> Opti
     // The last owner resumed where its predecessor had, so that one committed nothing.
     let is_proven =
         are_recent(earlier, told.ended.time) && told.records.first == last.records.first;
-    last.records.first.filter(|_| is_proven)
+    let record = last.records.first.filter(|_| is_proven)?;
+
+    // With parallel keys, the offset also stays at a stuck key while later records run.
+    let is_passed = partition.has_retried(record)
+        || [last, told].iter().any(|grant| partition.has_finished_under(grant.epoch));
+    (!is_passed).then_some(record)
 }
 
 fn are_recent(lost: &[&PastGrant], now: Timestamp) -> bool {

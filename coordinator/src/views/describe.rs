@@ -328,6 +328,7 @@ fn partition_info(
         member: text(owner),
         epoch: found.epoch.map_or(0, tenure_model::Epoch::get),
         committed,
+        finished_count: heard::finished_count(found, held.as_ref()),
         former_owner_may_write: found.former_owner.is_some(),
         committed_may_be_behind: committed.is_some()
             && found.committed.is_none()
@@ -404,6 +405,7 @@ fn reset_info(state: &State, id: &GroupId, reset: &OffsetReset) -> v1::OffsetRes
         reason,
         shift: reset.shift,
         kept: reset.is_kept,
+        cleared_count: reset.cleared_count.unwrap_or(0),
     }
 }
 

@@ -37,6 +37,7 @@ mod skips;
 mod unfenced;
 mod unserved;
 mod verdict;
+mod window;
 mod work;
 
 use problem::Problem;
@@ -176,7 +177,8 @@ impl Known<'_> {
     ) -> Option<Diagnosis> {
         let name = partition_name(self.state, self.id, partition);
         let diagnosis = self.of_ownership(&name, partition, found);
-        let mut diagnosis = self.of_progress(&name, partition, found, diagnosis)?;
+        let diagnosis = self.of_progress(&name, partition, found, diagnosis);
+        let mut diagnosis = self.of_window(&name, partition, found, diagnosis)?;
         diagnosis = self.with_former_owner(&name, partition, found, diagnosis);
         if let Some(owner) = found.ownership.owner() {
             diagnosis = self.with_halt(owner, diagnosis);

@@ -145,6 +145,19 @@ pub(super) fn committed(found: &PartitionState, held: Option<&Held>) -> Option<u
     own.or(held.and_then(|held| held.committed)).or(kept).map(NextOffset::get)
 }
 
+/// How many records are finished beyond the committed offset.
+pub(super) fn finished_count(found: &PartitionState, held: Option<&Held>) -> u64 {
+    match held.filter(|held| is_reading(held.phase)) {
+        Some(held) => held.window.as_ref().map_or(0, |window| window.finished.count),
+        None => committed(found, held).map_or(0, |offset| found.finished_count(offset)),
+    }
+}
+
+/// The committed offset, plus the records that are finished beyond it.
+pub(super) fn committed_progress(found: &PartitionState, held: Option<&Held>) -> Option<u64> {
+    Some(committed(found, held)?.saturating_add(finished_count(found, held)))
+}
+
 /// The fault that an owner reports, with the record that an earlier owner has found if nothing was committed since.
 pub(super) fn fault(found: &PartitionState, held: &Held) -> Option<Fault> {
     let earlier = found.failed_acquires.as_ref().and_then(|failed| failed.last.fault);

@@ -138,7 +138,7 @@ fn lag(
     held: Option<&Held>,
     reported: Option<&ReportedEnd>,
 ) -> Option<v1::Lag> {
-    let position = held.map(Held::progress).or_else(|| committed(found, None));
+    let position = held.map(Held::offset).or_else(|| committed(found, None));
     let position = position.or_else(|| reported?.position)?;
     let end = held.and_then(Held::current_end);
     let (end, age_ms) = match (end, reported) {
@@ -150,7 +150,11 @@ fn lag(
         (None, Some(reported)) => (reported.end_offset, reported.age_ms),
         (None, None) => return None,
     };
-    let records = end.saturating_sub(position);
+    let progress = match held.filter(|held| is_reading(held.phase)) {
+        Some(held) => held.progress(),
+        None => position.saturating_add(found.finished_count(position)),
+    };
+    let records = end.saturating_sub(progress);
     if records == 0 && age_ms >= END_FRESH_MS {
         return None;
     }
@@ -193,6 +197,7 @@ mod tests {
             committed: None,
             hindrance: None,
             failed_runs: 0,
+            window: None,
         }
     }
 

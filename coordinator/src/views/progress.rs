@@ -6,7 +6,7 @@ use tenure_core::state::{Group, PartitionState};
 use tenure_model::{Epoch, GroupId, MemberId, Partition};
 use tenure_proto::v1;
 
-use super::heard::{Heard, committed, is_reading};
+use super::heard::{Heard, committed, committed_progress, is_reading};
 use super::lag::{Lags, has_records};
 use crate::leader::member_status::{Held, Hindrance, MemberStatus};
 use crate::leader::waits::{Evidence, NO_PROGRESS_MS_MIN, STILL_REPORTED_MS, Sample};
@@ -31,6 +31,7 @@ pub(crate) struct GrantProgress {
     pub(crate) epoch: Epoch,
     /// See [`Held::progress`].
     pub(crate) position: u64,
+    /// 0 while [`Held::only_waits`], because that is no backlog.
     pub(crate) lag: Option<u64>,
 }
 
@@ -40,7 +41,7 @@ pub(crate) fn of_group(id: &GroupId, group: &Group, heard: Heard<'_>) -> GroupPr
         partition: held.partition,
         epoch: held.epoch,
         position: held.progress(),
-        lag: lags.of(held.partition).map(|lag| lag.records),
+        lag: lags.of(held.partition).map(|lag| if held.only_waits() { 0 } else { lag.records }),
     };
 
     let (mut members, mut reported) = (Vec::new(), BTreeMap::new());
@@ -62,7 +63,7 @@ pub(crate) fn of_group(id: &GroupId, group: &Group, heard: Heard<'_>) -> GroupPr
         let grant = found.ownership.owner().and(found.epoch).map(|epoch| (partition, epoch));
         let held = grant.and_then(|grant| reported.get(&grant)).copied();
         let evidence = evidence(group, partition, found, held, lags.of(partition));
-        partitions.push(Sample { partition, committed: committed(found, held), evidence });
+        partitions.push(Sample { partition, committed: committed_progress(found, held), evidence });
     }
     GroupProgress { lag: lags.sum(group.partitions.keys()), members, partitions }
 }

@@ -12,7 +12,7 @@ use tenure_proto::convert::{Malformed, name, partition, partition_to_wire};
 use tenure_proto::v1;
 
 use super::heard::is_reading;
-use crate::leader::member_status::{Phase, Statuses};
+use crate::leader::member_status::{Held, Phase, Statuses};
 use crate::session::validate::labels;
 
 /// Most members that are named of those who handled later records.
@@ -62,13 +62,15 @@ pub(crate) fn find(
     statuses: Option<&Statuses>,
 ) -> Result<v1::FindRecordsResponse, Rejection> {
     let group = state.group(&question.group)?;
-    let positions = positions(&question.group, group, statuses);
-    let position = |partition| positions.get(&partition).copied();
+    let held = current_reports(&question.group, group, statuses);
+    let position = |partition| NextOffset::new(held.get(&partition)?.position).ok();
+    let finished = |partition| Some(held.get(&partition)?.window.as_ref()?.finished);
     let topic_of = |partition| state.topic_name(&question.group, partition);
-    let mut found =
-        group.handled(&question.selection, question.from, position).filter(|(partition, _)| {
+    let mut found = group.handled(&question.selection, question.from, position, finished).filter(
+        |(partition, _)| {
             question.topic.as_ref().is_none_or(|topic| topic.as_str() == topic_of(*partition))
-        });
+        },
+    );
     let partitions = found.by_ref().take(REQUEST_PARTITIONS_MAX);
     let partitions = partitions
         .map(|(partition, handled)| to_wire(partition, topic_of(partition), handled))
@@ -78,11 +80,11 @@ pub(crate) fn find(
 }
 
 /// How far owners have come, by their own word.
-fn positions(
+fn current_reports<'a>(
     id: &GroupId,
     group: &Group,
-    statuses: Option<&Statuses>,
-) -> BTreeMap<Partition, NextOffset> {
+    statuses: Option<&'a Statuses>,
+) -> BTreeMap<Partition, &'a Held> {
     let Some(statuses) = statuses else { return BTreeMap::new() };
     let members = statuses.members.get(id).into_iter().flatten();
     let held = members.flat_map(|(_, status)| status.held.iter()).filter(|held| {
@@ -90,7 +92,7 @@ fn positions(
         let is_current = found.is_some_and(|found| found.epoch == Some(held.epoch));
         is_current && is_reading(held.phase) && held.phase != Phase::Frozen
     });
-    held.filter_map(|held| Some((held.partition, NextOffset::new(held.position).ok()?))).collect()
+    held.map(|held| (held.partition, held)).collect()
 }
 
 fn to_wire(partition: Partition, topic: &str, handled: Handled) -> v1::HandledRecords {

@@ -161,6 +161,7 @@ fn what(event: &Event) -> Option<String> {
         | Event::PartitionProgressed { .. }
         | Event::PositionStored { .. }
         | Event::HomeOffsetStored { .. }
+        | Event::FinishedRecordsStored { .. }
         | Event::BisectionChanged { .. }
         | Event::TrialExtended { .. }
         | Event::PartitionBlamed { .. }
@@ -402,6 +403,7 @@ impl Driver {
                     position: None,
                     home_offset: None,
                     objection: None,
+                    finished: None,
                 }],
             }),
         })

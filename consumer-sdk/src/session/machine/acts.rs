@@ -75,6 +75,7 @@ impl Release {
             committed: self.status.committed.map(NextOffset::get),
             committed_is_final: self.status.is_final,
             objection: self.status.objection.as_ref().map(|objection| objection.to_wire()),
+            window: self.status.window(),
         }
     }
 }
@@ -154,6 +155,7 @@ impl Acts {
             phase: wire::phase(Phase::Draining),
             position: release.next_offset.or(release.status.committed).map_or(0, NextOffset::get),
             committed: release.status.committed.map(NextOffset::get),
+            window: release.status.window(),
             ..v1::HeldPartition::default()
         })
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tenure_model::{Epoch, Index, LeaseSettings, NextOffset, Partition, Tick, limits};
 use tenure_proto::v1;
 
-use super::{Granted, LeaseChange, Machine, Output, Status};
+use super::{Granted, LeaseChange, Machine, Output, Status, window};
 use crate::session::event::{LostCause, Phase, Preparing, Progress, ReleaseReason};
 use crate::session::wire::{self, Assigned, Assignment};
 
@@ -91,6 +91,15 @@ impl Held {
             self.went_on_at = now;
         }
         self.position = position;
+    }
+
+    /// The time without progress.
+    fn still_for(&self, now: Tick) -> Duration {
+        if self.only_waits() { Duration::ZERO } else { now.since(self.went_on_at) }
+    }
+
+    fn only_waits(&self) -> bool {
+        self.status.fault.is_none() && self.status.window.as_deref().is_some_and(window::only_waits)
     }
 
     /// The error of the phase, or else that of the fault.
@@ -182,7 +191,7 @@ impl Grants {
     pub(super) fn note_status(
         &mut self,
         (partition, epoch): (Partition, Epoch),
-        status: Status,
+        mut status: Status,
         now: Tick,
     ) {
         let Some(held) = self.held.get_mut(&partition).filter(|held| held.epoch == epoch) else {
@@ -192,6 +201,20 @@ impl Grants {
             held.went_on_at = now;
             held.has_committed = true;
             self.committed_at = Some(now);
+        }
+
+        let earlier = held.status.window.as_deref();
+        let windows = earlier.zip(status.window.as_deref());
+        if held.only_waits()
+            || windows.is_some_and(|(old, new)| window::progress(new) > window::progress(old))
+        {
+            held.went_on_at = now;
+        }
+
+        // Between two runs there is no window, but the home still has its finished records.
+        if status.window.is_none() {
+            let remainder = earlier.and_then(|old| window::remainder(old, status.committed));
+            status.window = remainder.map(Box::new);
         }
         held.status = status;
     }
@@ -235,6 +258,7 @@ impl Grants {
                 && held.status.fault.is_none()
                 && held.status.awaited_type.is_none()
                 && held.status.unavailable().is_none()
+                && held.status.window.as_deref().is_none_or(window::is_empty)
                 && now.since(held.went_on_at) < STILL_SAID
         };
         let version = self
@@ -301,9 +325,7 @@ impl Grants {
             phase_ms: millis(now.since(held.phase_since)),
             error: held.error(),
             still_ms: match held.phase {
-                Phase::Running | Phase::Parked | Phase::Frozen => {
-                    millis(now.since(held.went_on_at))
-                }
+                Phase::Running | Phase::Parked | Phase::Frozen => millis(held.still_for(now)),
                 Phase::Registering | Phase::Verifying | Phase::Resuming
                     if held.status.fault.is_some() =>
                 {
@@ -319,6 +341,7 @@ impl Grants {
             failed_runs: held.status.failed_runs,
             awaited_type: held.status.awaited_type(),
             waits_for_turn: self.waiting_for_turn.contains(partition),
+            window: held.status.window(),
         });
         v1::Heartbeat {
             sequence,

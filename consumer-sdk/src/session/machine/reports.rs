@@ -60,6 +60,10 @@ impl Status {
         Some(v1::AwaitedType { conditions: wire::error_text(awaited.conditions), ..awaited })
     }
 
+    pub(super) fn window(&self) -> Option<v1::Window> {
+        self.window.as_deref().map(super::window::to_wire)
+    }
+
     pub(super) fn unavailable(&self) -> Option<&str> {
         match self.hindrance.as_ref()? {
             Hindrance::Unavailable { reason } => Some(reason),

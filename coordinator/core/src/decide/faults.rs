@@ -42,6 +42,10 @@ impl State {
         if let Observation::LostAt(next_offset) = observation {
             return self.observe_loss(grant, next_offset).into_iter().collect();
         }
+        if let Observation::LostWith { committed, finished } = observation {
+            let offset = committed.and_then(|committed| self.observe_loss(grant, committed));
+            return offset.into_iter().chain(self.observe_finished(grant, finished)).collect();
+        }
 
         let mut events = Vec::new();
         let Some(state) = self.last_granted(grant) else { return events };
@@ -78,7 +82,10 @@ impl State {
                     events.push(Event::PositionStored { group, partition, position });
                 }
             }
-            Observation::Diverged(_) | Observation::Committed { .. } | Observation::LostAt(_) => {}
+            Observation::Diverged(_)
+            | Observation::Committed { .. }
+            | Observation::LostAt(_)
+            | Observation::LostWith { .. } => {}
         }
         events
     }

@@ -8,6 +8,7 @@ use tenure_model::{CommitSequence, Epoch, Home, NextOffset, Partition};
 use super::ownership::check_owner;
 use super::{Decided, Draft, Verdict, check_limit};
 use crate::command::{CommitOffsets, OffsetCommit, RewindOffset};
+use crate::finished::lists_finished_records;
 use crate::state::PartitionState;
 use crate::{Event, Rejection, Reply, State};
 
@@ -95,10 +96,18 @@ impl State {
             if let Some(newest) = newest {
                 check_sequence(commit, newest)?;
             }
+
+            // The owner may send the metadata of the old offset, whose finished records it now wants again.
+            let mut commit = commit.clone();
+            let is_back = newest.is_some_and(|newest| commit.next_offset < newest.next_offset);
+            if is_back && lists_finished_records(&commit.metadata) && !self.old_metadata_is_opaque()
+            {
+                commit.metadata.clear();
+            }
             draft.push(Event::OffsetCommitted {
                 group: id.clone(),
                 member: member.clone(),
-                commit: commit.clone(),
+                commit,
                 rewind: Some(request.clone()),
             });
         }

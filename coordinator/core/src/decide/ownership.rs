@@ -97,6 +97,12 @@ impl State {
                 if let Some(offset) = release.home_offset.filter(|_| self.keeps_home_offsets(id)) {
                     draft.push(Event::HomeOffsetStored { group: id.clone(), partition, offset });
                 }
+                if let Some(finished) =
+                    release.finished.filter(|new| state.is_extended_by(epoch, *new))
+                {
+                    let group = id.clone();
+                    draft.push(Event::FinishedRecordsStored { group, partition, epoch, finished });
+                }
                 Ok(())
             })
             .collect();

@@ -64,6 +64,7 @@ impl State {
                 before,
                 shift: shift.filter(|_| stage == ResetStage::Waiting),
                 is_kept: false,
+                cleared_count: None,
             };
             let reset = match to {
                 Some(to) => Some(reset(to, ResetStage::Waiting, before)),
@@ -118,10 +119,16 @@ impl State {
             }
         };
         let is_kept = *is_kept && found.is_none();
+        let cleared_count = match stage {
+            ResetStage::Done(found) if state.is_cleared_by(found) => {
+                found.from.map(|from| state.finished_count(from.get())).filter(|count| *count > 0)
+            }
+            ResetStage::Waiting | ResetStage::Found(_) | ResetStage::Done(_) => None,
+        };
         let events = reset.map(|reset| Event::OffsetResetChanged {
             group: group.clone(),
             partition: *partition,
-            reset: Some(OffsetReset { stage, is_kept, ..reset.clone() }),
+            reset: Some(OffsetReset { stage, is_kept, cleared_count, ..reset.clone() }),
         });
         Ok((Reply::Done, events.into_iter().collect()))
     }

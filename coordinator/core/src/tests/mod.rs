@@ -8,6 +8,7 @@ mod continuity;
 mod deadlines;
 mod deletion;
 mod faults;
+mod finished;
 mod frozen;
 mod history;
 mod home_offsets;
@@ -502,6 +503,7 @@ fn releases(words: &[&str]) -> Vec<Release> {
                     position: None,
                     home_offset: None,
                     objection: None,
+                    finished: None,
                 });
                 continue;
             }

@@ -515,6 +515,7 @@ fn release(partition: Partition, epoch: Epoch, reason: ReleaseReason) -> Release
         position: None,
         home_offset: None,
         objection: None,
+        finished: None,
     }
 }
 

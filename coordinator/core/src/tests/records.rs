@@ -47,7 +47,7 @@ fn selection(version: &str) -> Selection {
 fn found(run: &Run, selection: &Selection, position: Option<u64>) -> Option<Handled> {
     let position = position.map(|position| NextOffset::new(position).unwrap());
     let found = run.state.group(&group()).unwrap();
-    found.handled(selection, None, |_| position).next().map(|(_, handled)| handled)
+    found.handled(selection, None, |_| position, |_| None).next().map(|(_, handled)| handled)
 }
 
 fn text(handled: Option<Handled>) -> String {

@@ -159,6 +159,9 @@ fn describe_event(event: &Event) -> String {
         Event::PartitionStopped { partition, .. } => format!("{partition} stopped"),
         Event::PartitionProgressed { partition, .. } => format!("{partition} progressed"),
         Event::PositionStored { partition, .. } => format!("position of {partition} stored"),
+        Event::FinishedRecordsStored { partition, finished, .. } => {
+            format!("{} finished records of {partition} stored", finished.count)
+        }
         Event::HomeOffsetStored { partition, .. } => format!("home offset of {partition} stored"),
         Event::BisectionChanged { .. } => "bisection changed".to_owned(),
         Event::TrialExtended { .. } => "trial extended".to_owned(),

@@ -55,6 +55,7 @@ fn sink_offsets() -> Vec<Command> {
     let record = NextOffset::new(3).unwrap();
     let release = Release {
         objection: None,
+        finished: None,
         partition,
         epoch: Epoch::new(6).unwrap(),
         next_offset: None,
@@ -103,6 +104,7 @@ fn failures() -> Vec<Command> {
         position: Some(LogPosition { next_offset: failed, leader_epoch: 1 }),
         home_offset: None,
         objection: None,
+        finished: None,
     };
     let operator = OperatorContext {
         request: "r".parse().unwrap(),

@@ -160,6 +160,7 @@ fn first_heartbeat(
         committed: None,
         hindrance: None,
         failed_runs: 0,
+        window: None,
     };
     Heartbeat {
         session,

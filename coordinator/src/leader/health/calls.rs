@@ -72,6 +72,6 @@ fn in_handler(work: &v1::WorkReport, held: &Held, group: &Group) -> Option<(u64,
 /// A partition that waits for its turn has a hindrance, and so has no call.
 fn before_handler(work: &v1::WorkReport, held: &Held, idle_ms: u64) -> Option<(u64, u32)> {
     let batches = work.slow_batches.filter(|all| all.preparing > 0 && all.handling == 0)?;
-    let is_busy = held.position > held.progress() && held.hindrance.is_none();
+    let is_busy = held.is_busy() && held.hindrance.is_none();
     is_busy.then_some((batches.oldest_ms.min(idle_ms), 1))
 }

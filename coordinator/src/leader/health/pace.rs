@@ -40,7 +40,7 @@ impl Pace {
     pub(super) fn update(&mut self, report: &[Held], now: ClusterTime) {
         let waits = |marker: &Marker| {
             let held = report.iter().find(|held| held.partition == marker.partition);
-            held.is_some_and(|held| held.progress() < marker.end)
+            held.is_some_and(|held| held.progress() < marker.end && !held.only_waits())
         };
         let is_late = self.marker.is_some_and(|marker| now.since(marker.since) >= BEHIND_MS);
         if self.marker.as_ref().is_some_and(waits) {
@@ -48,7 +48,8 @@ impl Pace {
             return;
         }
 
-        let largest = report.iter().filter(|held| held.lag() > 0).max_by_key(|held| held.lag());
+        let behind = report.iter().filter(|held| held.lag() > 0 && !held.only_waits());
+        let largest = behind.max_by_key(|held| held.lag());
         self.marker = largest.and_then(|held| {
             Some(Marker { partition: held.partition, end: held.end_offset?, since: now })
         });

@@ -17,6 +17,7 @@ pub(super) fn running(partition: Partition, epoch: Epoch) -> Held {
         committed: None,
         hindrance: None,
         failed_runs: 0,
+        window: None,
     }
 }
 

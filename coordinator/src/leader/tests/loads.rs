@@ -101,6 +101,7 @@ fn acquire_all(rig: &mut Rig) {
             position: None,
             home_offset: None,
             objection: None,
+            finished: None,
         };
         let release = ReleasePartitions { group: group(), member, partitions: vec![release] };
         assert!(rig.apply(&Command::ReleasePartitions(release)).result.is_ok());

@@ -516,6 +516,7 @@ fn machine_looks_at_the_whole_state_where_changes_are_missing() {
             position: None,
             home_offset: None,
             objection: None,
+            finished: None,
         }],
     };
     rig.apply(&Command::ReleasePartitions(released));

@@ -18,6 +18,7 @@ const CATCH_UP_MS_MAX: u64 = 3_600_000;
 const MORE_THAN_ONE_CALL: &str = "add members, whose handlers must tolerate other processes; \
     or use a batch handler, which takes many records in one call; \
     or move slow calls to a `before` step, which runs outside the transaction, is not fenced and may repeat; \
+    or run keys in parallel with `parallel_keys`, if the handler is thread-safe and locks the rows that keys share; \
     or run partitions in parallel with TENURE_ONE_AT_A_TIME=off or a Spring listener's `concurrency`, \
     if the handler is thread-safe and locks the rows that partitions share";
 
@@ -72,7 +73,7 @@ impl Known<'_> {
             ),
             Bottleneck::HotPartition => (
                 format!("; {name} is a hot partition"),
-                format!("speed up the handler of {member}, or use a batch handler or a `before` step: more members cannot share one partition"),
+                format!("speed up the handler of {member}, set or raise its `parallel_keys`, or use a batch handler or a `before` step: more members cannot share one partition"),
             ),
             Bottleneck::Processor { percent } => (
                 format!("; its process is full: it uses {percent}% of a processor"),
@@ -88,7 +89,7 @@ impl Known<'_> {
             ),
             Bottleneck::Handlers { record_us } => (
                 format!("; its handlers wait: a record takes {}, and {name} is in a handler most of the time", duration(record_us)),
-                "move slow calls to a `before` step, or use a batch handler: more members cannot share one partition".to_owned(),
+                "set or raise `parallel_keys`, move slow calls to a `before` step, or use a batch handler: more members cannot share one partition".to_owned(),
             ),
             Bottleneck::OutsideHandlers { occupied_percent } => (
                 format!("; {name} is in a handler only {occupied_percent}% of the time{limit}"),

@@ -82,7 +82,12 @@ impl Known<'_> {
                 fix_handler(record),
             ),
         };
-        let cause = format!("{name} is not running: {what}: {error}");
+        let held =
+            self.group.partitions.get(&partition).and_then(|found| self.held(partition, found));
+        let is_one_key =
+            problem == Problem::HandlerFails && held.is_some_and(|held| held.blocked().is_some());
+        let state = if is_one_key { "has a blocked key" } else { "is not running" };
+        let cause = format!("{name} {state}: {what}: {error}");
 
         let (record, is_plausible) = match fault {
             Fault::Handler { record: Some(record) } => (record, true),

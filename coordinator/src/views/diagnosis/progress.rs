@@ -8,7 +8,7 @@ use super::{Diagnosis, Known, Problem, seconds};
 use crate::leader::member_status::{Held, Hindrance};
 use crate::leader::waits::{Evidence, NO_PROGRESS_MS_MIN, STILL_REPORTED_MS};
 use crate::naming::partition_name;
-use crate::views::heard::{committed, held_by};
+use crate::views::heard::{committed_progress, held_by};
 use crate::views::{lag, progress};
 
 /// A batch that takes this long can make other partitions time out while they wait for a connection.
@@ -85,7 +85,7 @@ impl Known<'_> {
         let batches = work.slow_batches.filter(|all| all.oldest_ms >= SLOW_BATCH_MS)?;
 
         // If a deferred record or another service has the turn, only the waiting partitions show a stall.
-        let is_busy = |other: &&Held| !other.waits_for_turn() && other.position > other.progress();
+        let is_busy = |other: &&Held| !other.waits_for_turn() && other.is_busy();
         let busy = partition_name(self.state, self.id, status.held.iter().find(is_busy)?.partition);
         let holder = work.slow_calls.first().map_or(busy, name_of);
 
@@ -185,8 +185,8 @@ impl Known<'_> {
 
     fn waited_ms(&self, partition: Partition, found: &PartitionState, held: Option<&Held>) -> u64 {
         let sampled = self.heard.waits(self.id);
-        let sampled =
-            sampled.and_then(|(waits, now)| waits.of(partition, committed(found, held), now));
+        let sampled = sampled
+            .and_then(|(waits, now)| waits.of(partition, committed_progress(found, held), now));
         let reported = held.filter(|held| held.phase.should_advance()).map(|held| held.still_ms);
         sampled.max(reported).unwrap_or(0)
     }
@@ -300,7 +300,10 @@ impl Known<'_> {
 
         let (step, fix) = match handling {
             0 => ("decoder or `before` step", "give its calls a timeout"),
-            _ => ("handler", "give its calls a timeout, and move slow ones to a `before` step"),
+            _ => (
+                "handler",
+                "give its calls a timeout, and move slow ones to a `before` step or set `parallel_keys`",
+            ),
         };
         let fix = match oldest_ms {
             HUNG_BATCH_MS.. => "set TENURE_CALL_DEADLINE, which cancels a call that hangs",

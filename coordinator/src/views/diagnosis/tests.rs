@@ -6,6 +6,7 @@ use tenure_core::continuity::FormerOwner;
 use tenure_core::event::FreeCause;
 use tenure_core::event_types::{EventTypes, SelectionId};
 use tenure_core::fault::{Divergence, Fault};
+use tenure_core::finished::Finished;
 use tenure_core::history::{Moment, PastGrants};
 use tenure_core::intent::{Scope, Selector};
 use tenure_core::opinion::{Standing, Trial, Verdict};
@@ -27,6 +28,7 @@ use crate::leader::member_status::{
     Vanished,
 };
 use crate::leader::waits::{Evidence, Sample, Waits};
+use crate::leader::window::{BlockCause, BlockedRecord, Window};
 
 /// `ann` runs `orders/0` of the group `billing`, and nothing is wrong.
 struct Scene {
@@ -117,6 +119,7 @@ impl Scene {
             committed: None,
             hindrance: None,
             failed_runs: 0,
+            window: None,
         };
         Self {
             group,
@@ -316,6 +319,25 @@ impl Scene {
         self.work().slow_calls = vec![call];
     }
 
+    /// The key of record 5 has been blocked for a minute, and 700 later records are finished.
+    fn block(&mut self, cause: BlockCause) -> &mut Window {
+        let finished = stuck();
+        self.held.committed = Some(finished.offset);
+        self.held.end_offset = Some(709);
+
+        let blocked = Some(BlockedRecord {
+            offset: finished.offset,
+            cause,
+            reason: if cause == BlockCause::Slow { "" } else { "refused" }.to_owned(),
+            age_ms: 60_000,
+            waiting_count: 3,
+            blocked_count: 1,
+        });
+        let window =
+            Window { finished, unfinished_count: 4, is_full: false, only_waits: false, blocked };
+        self.held.window.insert(Box::new(window))
+    }
+
     /// The gravest problem.
     fn diagnosis(mut self) -> Option<v1::Diagnosis> {
         self.group.rebuild_derived();
@@ -336,6 +358,11 @@ impl Scene {
     }
 }
 
+fn stuck() -> Finished {
+    let [offset, end] = [5, 709].map(|offset| NextOffset::new(offset).unwrap());
+    Finished { offset, count: 700, end, is_retried: true }
+}
+
 fn failure(sink: Option<&str>, seen_epoch: Option<Epoch>) -> Failure {
     Failure { sink: sink.map(str::to_owned), seen_epoch, ..Failure::of("refused") }
 }
@@ -344,6 +371,34 @@ fn failure(sink: Option<&str>, seen_epoch: Option<Epoch>) -> Failure {
 type Case = (fn(&mut Scene), Problem, &'static str);
 
 const CASES: &[Case] = &[
+    (
+        |scene| scene.block(BlockCause::Paused).is_full = true,
+        Problem::KeyBlocked,
+        "orders/0 has a blocked key: the record at offset 5 has been paused for 60 s (refused), and 3 records of its key wait behind it",
+    ),
+    (
+        |scene| {
+            scene.block(BlockCause::Paused).is_full = true;
+            scene.held.still_ms = 40_000;
+        },
+        Problem::WindowFull,
+        "the window is full, with 4 unfinished records, so the whole partition has been stopped for 40 s",
+    ),
+    (
+        |scene| {
+            scene.block(BlockCause::Slow);
+        },
+        Problem::SlowHandler,
+        "the record at offset 5 has been running for 60 s, and 3 records",
+    ),
+    (
+        |scene| {
+            scene.block(BlockCause::Failed);
+            scene.report(Fault::Handler { record: Some(stuck().offset) });
+        },
+        Problem::HandlerFails,
+        "orders/0 has a blocked key: its handler failed at offset 5: refused; the record at offset 5 has been failing for 60 s, and 3",
+    ),
     (
         |scene| {
             scene.queue(200, 40_000);
@@ -1178,6 +1233,28 @@ fn quarantine_names_a_stored_record_only_if_it_was_due_when_the_last_owner_start
     assert!(named.cause.contains("from offset 3") && named.next.starts_with(undo), "{named:?}");
     assert!(named.next.contains("then run `tenure resume billing orders/0"), "{named:?}");
     assert!(!diagnose(5_000).next.contains("letters undo"));
+}
+
+#[test]
+fn stuck_key_is_not_taken_for_the_record_that_crashes_owners() {
+    let is_named = |summary: Option<(u64, Finished)>| {
+        let mut scene = Scene::new();
+        scene.lose_owners(&["bob", "cat", "dan", "eve"]);
+        let past = scene.found().past.as_mut().unwrap();
+        for (epoch, grant) in (1..).zip(&mut past.grants) {
+            grant.epoch = Epoch::new(epoch).unwrap();
+            grant.records.first = Some(stuck().offset);
+        }
+        past.finished.extend(summary.map(|(epoch, summary)| (Epoch::new(epoch).unwrap(), summary)));
+
+        crashing_record(&scene.group, &scene.group.partitions[&partition()]).is_some()
+    };
+
+    let overtaken = Finished { is_retried: false, ..stuck() };
+    assert!(is_named(None));
+    assert!(is_named(Some((1, overtaken))), "only its first owner ran keys in parallel");
+    assert!(!is_named(Some((3, overtaken))) && !is_named(Some((4, overtaken))));
+    assert!(!is_named(Some((1, stuck()))), "an owner has outlived it");
 }
 
 #[test]

@@ -71,6 +71,7 @@ impl Known<'_> {
         suspects.extend(self.longest_waits().into_iter().take(SUSPECTS_MAX));
         let is_hindered = |held: &Held| held.hindrance.is_some() && !held.waits_for_turn();
         suspects.extend(self.reported(|held| !held.error.is_empty() || is_hindered(held)));
+        suspects.extend(self.reported(|held| held.blocked().is_some()));
         let is_still = |held: &Held| held.still_ms >= self.stall_bound_ms();
         suspects.extend(self.reported(|held| is_still(held) && !held.waits_for_turn()));
         suspects.extend(self.reported(|held| is_still(held) && held.waits_for_turn()));

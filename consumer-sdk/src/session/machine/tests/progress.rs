@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::partition::FaultKind;
+use crate::report::{BlockCause, BlockedRecord, WindowState};
 use crate::session::event::Progress;
 
 struct Rig(Machine);
@@ -167,4 +168,63 @@ fn first_commit_and_refused_write_are_reported_once() {
     rig.0.handle(status(12, None), at_ms(2_500));
     let beat = rig.heartbeat(3_010);
     assert_eq!((beat.checkpoints.len(), beat.refused_writes.len()), (0, 0));
+}
+
+/// The key of record 7 is blocked, with two records behind it.
+fn window(finished_count: u64, cause: BlockCause) -> WindowState {
+    let offset = NextOffset::new(7).unwrap();
+    let age = std::time::Duration::from_secs(4);
+    WindowState {
+        offset,
+        finished_count,
+        finished_end: NextOffset::new(20).unwrap(),
+        unfinished_count: 3,
+        is_full: false,
+        blocked: Some(BlockedRecord { offset, cause, age, waiting_count: 2, blocked_count: 1 }),
+    }
+}
+
+impl Rig {
+    fn report(&mut self, ms: u64, window: Option<WindowState>) {
+        let (partition, epoch) = parse_grant("0:e1");
+        let mut status = Status::new(NextOffset::new(7).ok(), None);
+        status.window = window.map(Box::new);
+        self.0.handle(Input::Act(Act::Status { partition, epoch, status }), at_ms(ms));
+    }
+}
+
+#[test]
+fn record_that_finishes_beyond_the_offset_is_progress() {
+    let mut rig = Rig::new();
+    rig.report(100, Some(window(4, BlockCause::Slow)));
+    rig.report(500, Some(window(5, BlockCause::Slow)));
+    rig.report(900, Some(window(5, BlockCause::Slow)));
+
+    let held = rig.held(1_010);
+    assert_eq!((held.still_ms, held.window.unwrap().finished_count), (510, 5));
+
+    // Between two runs.
+    rig.report(1_500, None);
+    let held = rig.held(2_010);
+    let window = held.window.unwrap();
+    assert_eq!((held.still_ms, window.finished_count, window.blocked), (1_510, 5, None));
+}
+
+#[test]
+fn paused_key_is_no_stall_unless_other_records_wait_for_it() {
+    let paused = || window(5, BlockCause::Paused(String::new()));
+    for (window, still_ms) in [
+        (paused(), 0),
+        (WindowState { is_full: true, ..paused() }, 1_000),
+        (WindowState { unfinished_count: 4, ..paused() }, 1_000),
+    ] {
+        let mut rig = Rig::new();
+        rig.report(100, Some(window.clone()));
+        assert_eq!(rig.held(1_010).still_ms, still_ms, "{window:?}");
+    }
+
+    let mut rig = Rig::new();
+    rig.report(100, Some(paused()));
+    rig.report(900, Some(window(5, BlockCause::Slow)));
+    assert_eq!(rig.held(1_010).still_ms, 110, "it counts from the end of the pause");
 }

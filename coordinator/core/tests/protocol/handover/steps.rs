@@ -64,6 +64,7 @@ impl Handover {
             position: None,
             home_offset: None,
             objection: None,
+            finished: None,
         };
         let command =
             ReleasePartitions { group: group(), member: member(owner), partitions: vec![release] };

@@ -14,9 +14,9 @@ use crate::client::home::may_have_rows;
 use crate::client::operator::{OperatorArgs, context};
 use crate::client::{Cluster, Operator};
 use crate::error::Failure;
-use crate::render::reset::{Effect, effect_cell, reset_state, target_text};
+use crate::render::reset::{Effect, Move, reset_state, target_text};
 use crate::render::tables::{name_of, reset_json};
-use crate::render::{Table, count, line, optional, or_dash, skip};
+use crate::render::{Table, complain, count, line, optional, or_dash, skip, some_of};
 
 type Group = v1::DescribeGroupResponse;
 
@@ -65,18 +65,46 @@ impl Reset<'_> {
 
         let after = self.wait(&response).await?;
         self.print_result(&after, &response);
+        if self.targets.is_empty() {
+            warn_of_cleared(before, &after);
+        }
 
         if after.partitions.iter().any(is_pending) && obstacle(&after).is_none() {
             return Err(Failure::unknown("not all offsets have moved yet"));
         }
         if self.is_skip()
-            && after.partitions.iter().map(moved).any(|(from, to)| to.is_some() && from == to)
+            && after.partitions.iter().map(moved).any(|one| one.to.is_some() && one.from == one.to)
         {
             return Err(Failure::failed(
                 "no record was skipped: the partition is not at that offset",
             ));
         }
-        Ok(())
+        self.check_finished_are_repeated(before, &after)
+    }
+
+    /// Only a backward move repeats the records that are finished beyond an offset, and a log's start allows none.
+    fn check_finished_are_repeated(&self, before: &Group, after: &Group) -> Result<(), Failure> {
+        let with_finished = before.partitions.iter().filter(|info| info.finished_count > 0);
+        let with_finished: HashSet<_> = with_finished.map(|info| &info.partition).collect();
+
+        let is_kept = |info: &&v1::PartitionInfo| {
+            let Move { from, to, .. } = moved(info);
+            let goes_back = match info.partition.as_ref().and_then(|at| self.targets.get(at)) {
+                Some(OffsetTarget::BackTo(target)) => Some(target.get()) <= from,
+                Some(OffsetTarget::Earliest) => true,
+                Some(_) | None => false,
+            };
+            goes_back && from.is_some() && from == to && with_finished.contains(&info.partition)
+        };
+        let names = some_of(after.partitions.iter().filter(is_kept).map(name_of));
+        if names.is_empty() {
+            return Ok(());
+        }
+
+        Err(Failure::failed(format!(
+            "the offset of {names} is at the start of the log, so the records that are finished beyond it are not reprocessed"
+        ))
+        .next("fix or skip the record at that offset, and then repeat this command"))
     }
 
     fn partitions(&self, before: &Group) -> Vec<v1::Partition> {
@@ -198,12 +226,11 @@ impl Reset<'_> {
 
             let mut table = Table::new(&["PARTITION", "OFFSET", "RECORDS"]);
             for info in &after.partitions {
-                let (from, to) = moved(info);
                 let state = info
                     .offset_reset
                     .as_ref()
                     .map_or_else(|| "reset cancelled".to_owned(), reset_state);
-                table.row(vec![name_of(info), state, effect_cell(from, to)]);
+                table.row(vec![name_of(info), state, moved(info).cell()]);
             }
             table.print_excerpt(self.cluster.wide);
             line(&effect);
@@ -244,7 +271,7 @@ impl Reset<'_> {
             .filter(|info| affected.contains(&info.partition))
             .filter_map(|info| self.plan(info, resolved))
             .collect();
-        let effect = Effect::of(planned.iter().map(|one| (one.at, one.offset)));
+        let effect = Effect::of(planned.iter().map(Planned::as_move));
 
         let has_database = may_have_rows(before);
         let is_passed = planned.iter().all(|one| one.at == one.offset);
@@ -302,7 +329,37 @@ impl Reset<'_> {
             Some(OffsetTarget::Latest) => info.end_offset,
             Some(OffsetTarget::Earliest | OffsetTarget::Since(_)) => None,
         };
-        Some(Planned { info, at, to, offset: resolved.get(partition).copied().or(estimate) })
+        let offset = resolved.get(partition).copied().or(estimate);
+
+        // A time or `earliest` that was not looked up is taken to lie before the offset.
+        let goes_back = at.is_some() && offset < at && to != Some(OffsetTarget::Latest);
+        let is_truncated =
+            info.diagnosis.as_ref().is_some_and(|found| found.problem == "log-diverged");
+        let repeated_count = match &info.offset_reset {
+            _ if goes_back || is_truncated => info.finished_count,
+            // The undo of a backward reset restores the offset, but not what was finished beyond it.
+            Some(undone) if self.targets.is_empty() => undone
+                .cleared_count
+                .saturating_sub(if offset == at { info.finished_count } else { 0 }),
+            Some(_) | None => 0,
+        };
+        Some(Planned { info, at, to, offset, repeated_count })
+    }
+}
+
+/// An undo that moves an offset forward again does not restore what was finished beyond it.
+fn warn_of_cleared(before: &Group, after: &Group) {
+    let forward = after.partitions.iter().filter(|info| moved(info).from <= moved(info).to);
+    let forward: HashSet<_> = forward.map(|info| &info.partition).collect();
+    let undone = before.partitions.iter().filter(|info| forward.contains(&info.partition));
+    let cleared = undone.filter_map(|info| Some(info.offset_reset.as_ref()?.cleared_count));
+
+    let cleared_count = cleared.fold(0, u64::saturating_add);
+    if cleared_count > 0 {
+        complain(format_args!(
+            "warning: the undo does not keep {} from being repeated, which parallel keys had finished before the reset",
+            count(cleared_count, "record")
+        ));
     }
 }
 
@@ -315,10 +372,14 @@ fn is_pending(info: &v1::PartitionInfo) -> bool {
     info.offset_reset.as_ref().is_some_and(|reset| !reset.done)
 }
 
-/// The offsets before and after a completed reset.
-fn moved(info: &v1::PartitionInfo) -> (Option<u64>, Option<u64>) {
-    let found = info.offset_reset.as_ref().filter(|reset| reset.done).and_then(|reset| reset.found);
-    found.map_or((None, None), |found| (found.from, Some(found.to)))
+/// What a completed reset has done.
+fn moved(info: &v1::PartitionInfo) -> Move {
+    match info.offset_reset {
+        Some(v1::OffsetReset { done: true, found: Some(found), cleared_count, .. }) => {
+            Move { from: found.from, to: Some(found.to), repeated_count: cleared_count }
+        }
+        Some(_) | None => Move::default(),
+    }
 }
 
 /// Why the pending resets cannot proceed.
@@ -340,9 +401,14 @@ struct Planned<'a> {
     /// `None` cancels a pending reset.
     to: Option<OffsetTarget>,
     offset: Option<u64>,
+    repeated_count: u64,
 }
 
 impl Planned<'_> {
+    const fn as_move(&self) -> Move {
+        Move { from: self.at, to: self.offset, repeated_count: self.repeated_count }
+    }
+
     fn json(&self) -> Value {
         json!({
             "partition": name_of(self.info),
@@ -359,7 +425,7 @@ impl Planned<'_> {
             optional(self.at),
             self.to.map_or_else(|| "unchanged".to_owned(), target_text),
             optional(self.offset),
-            effect_cell(self.at, self.offset),
+            self.as_move().cell(),
             or_dash(&self.info.member),
         ]
     }

@@ -155,6 +155,7 @@ async fn show(args: &ShowArgs) -> Result<(), Failure> {
             "partition": partition_name(info.partition.as_ref(), &info.topic),
             "committed": info.committed,
             "committed_may_be_behind": info.committed_may_be_behind,
+            "finished_beyond_offset": info.finished_count,
             "position": info.position,
             "end_offset": info.end_offset,
             "lag": info.lag.map(|lag| lag.records),

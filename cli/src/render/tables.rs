@@ -549,6 +549,10 @@ pub(crate) fn partition_facts(info: &v1::PartitionInfo, why: &str) {
         0 => "-".to_owned(),
         since => format!("{}, {}", when(since, false), time(since)),
     };
+    let finished = match info.finished_count {
+        0 => String::new(),
+        count => format!(", and {count} finished beyond it"),
+    };
     let [lag, behind] = lag_cells(info.lag.as_ref());
     let mut table =
         Table::new(&["PARTITION", &partition_name(info.partition.as_ref(), &info.topic)]);
@@ -559,7 +563,7 @@ pub(crate) fn partition_facts(info: &v1::PartitionInfo, why: &str) {
         ("target", format!("{}{pinned}", or_dash(&info.target_member))),
         ("why", or_dash(why)),
         ("epoch", info.epoch.to_string()),
-        ("committed", optional(info.committed)),
+        ("committed", optional(info.committed) + &finished),
         ("position", heard(info, info.position)),
         ("lag", heard(info, info.lag.map(|_| lag))),
         ("behind", behind),

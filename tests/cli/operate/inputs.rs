@@ -103,7 +103,7 @@ fn offsets_move_by_file_and_by_shift() {
     assert_eq!(new_offsets(&result), [120, 120, 7]);
     assert_eq!(
         result["records"],
-        json!({ "skipped": 0, "reprocessed": 653, "unknown_partitions": 0 })
+        json!({ "skipped": 0, "reprocessed": 653, "finished_beyond_offset": 0, "unknown_partitions": 0 })
     );
     assert_eq!(new_offsets(&operated.json_of(&format!("{RESET} --from-file saved.csv"))), [300; 3]);
 

@@ -36,6 +36,7 @@ mod monitoring;
 mod names;
 mod offsets;
 mod page;
+mod parallel_keys;
 mod playground;
 mod racks;
 mod replay;

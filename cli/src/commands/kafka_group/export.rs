@@ -10,6 +10,7 @@ use super::{KafkaSide, Offsets, describe_idle_group, topic_names};
 use crate::client::kafka::KafkaArgs;
 use crate::client::{Cluster, QueryArgs};
 use crate::error::Failure;
+use crate::render::reset::warn_of_finished;
 use crate::render::{Table, line, optional};
 use crate::sinks::stored::{Stored, move_records, note_unchecked};
 
@@ -83,6 +84,10 @@ pub(crate) async fn run(args: &ExportArgs) -> Result<(), Failure> {
     if topics.is_empty() {
         return Err(no_offsets());
     }
+    let is_exported = |topic: &String| topics.iter().any(|name| name.as_str() == topic);
+    warn_of_finished(
+        existing.partitions.iter().filter(|info| !info.replaced && is_exported(&info.topic)),
+    );
 
     let kafka = KafkaSide::read(&settings, kafka_group, &topics).await?;
     let home = Home::open(&args.home, address.as_ref(), &group, &settings).await?;

@@ -14,6 +14,7 @@ use super::targets::unknown_offsets;
 use crate::client::{Cluster, QueryArgs};
 use crate::error::Failure;
 use crate::input::address::{Address, Ways};
+use crate::render::reset::warn_of_finished;
 use crate::render::tables::name_of;
 use crate::render::{complain, some_of};
 use crate::sinks::SinkUrl;
@@ -65,6 +66,7 @@ pub(super) async fn run(args: &ExportArgs) -> Result<(), Failure> {
     let reads_home = address.is_some() || settings.home() == v1::Home::Coordinator;
     check_complete(&args.group, &partitions, reads_home)?;
     let is_exact = warn_if_behind(&partitions);
+    let finished_count = warn_of_finished(partitions.iter());
 
     let offsets = partitions.iter().filter_map(|info| {
         Some((info.topic.as_str(), info.partition.as_ref()?.index, info.committed?))
@@ -72,7 +74,12 @@ pub(super) async fn run(args: &ExportArgs) -> Result<(), Failure> {
     let rows = offsets
         .clone()
         .map(|(topic, index, offset)| json!({ "topic": topic, "index": index, "offset": offset }));
-    let head = json!({ "revision": group.revision, "exact": is_exact, "stored_rows": stored.map(Stored::json) });
+    let head = json!({
+        "revision": group.revision,
+        "exact": is_exact,
+        "finished_beyond_offset": finished_count,
+        "stored_rows": stored.map(Stored::json),
+    });
     let mut written = Ok(());
     cluster.print_rows(head, "offsets", rows, || written = write_csv(offsets));
     written.map_err(|error| Failure::failed(format!("the export is incomplete: {error}")))

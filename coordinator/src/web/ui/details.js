@@ -131,6 +131,7 @@ function partitionContent({ info, history, removed }, { summary: { group }, memb
     Placement: history?.why,
     Error: info.error,
     Committed: info.committed !== undefined && number(info.committed),
+    "Finished beyond it": info.finished_count > 0 && number(info.finished_count),
     Position: position(info),
     "End of log": number(info.end_offset),
     Lag: lag(info.lag),

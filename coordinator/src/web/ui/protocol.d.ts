@@ -103,6 +103,7 @@ export interface PartitionInfo {
   member: string;
   epoch: number;
   committed?: number;
+  finished_count: number;
   position?: number;
   end_offset?: number;
   since_unix_ms: number;
@@ -114,7 +115,13 @@ export interface PartitionInfo {
   replaced: boolean;
   lag?: Lag;
   diagnosis?: Diagnosis;
-  offset_reset?: { done: boolean; kept: boolean; to: { past?: number }; found?: { from?: number; to: number } };
+  offset_reset?: {
+    done: boolean;
+    kept: boolean;
+    cleared_count: number;
+    to: { past?: number };
+    found?: { from?: number; to: number };
+  };
 }
 
 export interface Intent {

@@ -82,6 +82,7 @@ function undoPreview(partitions, { moves }) {
     h("p", {}, `Affects ${count(moves.length, "partition")}.`),
     list,
     omittedRows(moves.length),
+    repeatedNote(affected.map(repeatedByUndo)),
     affected.some((info) => info.offset_reset?.kept) && h("p", {}, h("strong", {}, advice)),
   ];
 }
@@ -90,6 +91,24 @@ function undoPreview(partitions, { moves }) {
 function undoEffect({ offset_reset, committed }) {
   const from = offset_reset?.found?.from;
   return from === undefined ? "cancels the reset" : effect(from - (committed ?? NaN), {});
+}
+
+/**
+ * An undo that moves forward restores the offset, but not what was finished beyond it.
+ * @param {PartitionInfo} info
+ */
+function repeatedByUndo({ offset_reset, committed, finished_count }) {
+  const shift = (offset_reset?.found?.from ?? NaN) - (committed ?? NaN);
+  if (shift < 0) return finished_count;
+
+  return Math.max(0, (offset_reset?.cleared_count ?? 0) - (shift === 0 ? finished_count : 0));
+}
+
+/** @param {number[]} counts For each partition, the records beyond its offset that are processed again. */
+function repeatedNote(counts) {
+  const total = counts.reduce((sum, one) => sum + one, 0);
+  const text = `It also repeats ${count(total, "record")} that parallel keys had finished beyond the offset.`;
+  return total > 0 && h("p", {}, h("strong", {}, text));
 }
 
 /**
@@ -230,6 +249,8 @@ function preview(partitions, to) {
     h("p", {}, h("strong", {}, `${count(rows.length, "partition")}: ${summary}.`)),
     list,
     omittedRows(rows.length),
+    // A time is taken to lie before the offset.
+    !to.latest && repeatedNote(rows.map(({ info, shift }) => (shift >= 0 ? 0 : info.finished_count))),
   ];
 }
 

@@ -1,4 +1,4 @@
-//! Connects the dead letters in a service's database with the coordinator.
+//! Connects the dead letters in a service's database or topic with the coordinator.
 //!
 //! Public for `Service` only.
 
@@ -28,8 +28,13 @@ pub trait LetterStore: Send + Sync + 'static {
     /// Whether the skipped record with this idempotency key is stored.
     fn is_kept(&self, id: String) -> BoxFuture<'_, Result<bool, SinkError>>;
 
-    /// Counts the letters, at a cost that has a bound.
-    fn count(&self) -> BoxFuture<'_, Result<wire::StoredLetters, BoxError>>;
+    /// Whether the letters are in a topic. A count is then a task, and each task limits its own time.
+    fn has_topic(&self) -> bool;
+
+    /// Counts the letters in a database, at a cost that has a bound.
+    fn count(&self) -> BoxFuture<'_, Result<wire::StoredLetters, BoxError>> {
+        Box::pin(std::future::ready(Err("no database has the letters".into())))
+    }
 
     /// Does what an operator has requested. An error may quote a record, so it is only logged.
     fn perform(

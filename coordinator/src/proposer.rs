@@ -196,6 +196,7 @@ const fn takes_space(command: &Command) -> bool {
         Command::ReportTopics(_)
         | Command::CommitOffsets(_)
         | Command::RewindOffset(_)
+        | Command::MoveLetterPosition { .. }
         | Command::RebalanceGroup(_) => true,
         Command::LeaveGroup(_)
         | Command::ExpireMembers { .. }
@@ -265,6 +266,9 @@ fn weight(command: &Command) -> usize {
         Command::RevokeUnreported { grants } => grants.len() * MEMBER,
         Command::RecordObservations { observations } => observations.len() * MEMBER,
         Command::RecordFindings { findings } => findings.len() * 2 * MEMBER,
+        Command::MoveLetterPosition { to, .. } => {
+            2 * MEMBER + to.offsets.len() * 2 * size_of::<u64>()
+        }
         Command::RetryPartitions(retry) => retry.grants.len() * LINE,
         Command::RebalanceGroup(rebalance) => rebalance.changes.len() * MEMBER,
         Command::ResetOffsets(reset) => reset.partitions.len() * LINE,

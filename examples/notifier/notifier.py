@@ -1,11 +1,9 @@
 """Posts each mail to an HTTP API, without a database.
 
-`notifier.py retry` handles the dead letters again, each under the key in its header `tenure-id`.
-Create the topic `mails.dead` first, and `dead-again.mails` for the retry.
+Create the topic `mails.dead` first. `tenure letters retry mails --all` posts its letters again.
 """
 
 import os
-import sys
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -17,9 +15,7 @@ INVALID = {400, 422}
 
 
 def notify(mail: tenure.Message[dict[str, str]]) -> None:
-    original = mail.header("tenure-id")
-    key = original.decode() if original else mail.idempotency_key
-    post(mail.payload, key)
+    post(mail.payload, mail.idempotency_key)
 
 
 def post(body: bytes | None, key: str) -> None:
@@ -33,20 +29,7 @@ def post(body: bytes | None, key: str) -> None:
         raise
 
 
-def create_service(group: str, topic: str, **settings: str | int) -> tenure.Service:
-    service = tenure.Service.from_env(group, call_deadline="30s", **settings)
-    service.on(topic)(notify)
-    return service
-
-
 if __name__ == "__main__":
-    if sys.argv[1:] == ["retry"]:
-        # Letters that are still invalid follow each other here, and must not stop the others.
-        create_service(
-            f"{MAILS}-retry",
-            LETTERS,
-            dead_letter_topic=f"dead-again.{MAILS}",
-            dead_letters_in_a_row=1_000_000,
-        ).run()
-    else:
-        create_service(MAILS, MAILS, dead_letter_topic=LETTERS).run()
+    service = tenure.Service.from_env(MAILS, call_deadline="30s", dead_letter_topic=LETTERS)
+    service.on(MAILS)(notify)
+    service.run()

@@ -1,6 +1,7 @@
 //! Stored letters as operators see and change them.
 
 mod faults;
+mod in_topic;
 mod model;
 mod order;
 mod requests;

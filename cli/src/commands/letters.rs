@@ -49,6 +49,8 @@ Later records of the same key may already be applied. A letter that fails again 
 
 A letter that the group will read again after an offset reset is left in place. A skipped record is changed only if --id names it.
 
+Letters in a topic are selected only with --all or --until, which include skipped records. One member handles them while this command waits.
+
 Examples:
   tenure letters retry billing --matching 'unknown currency' -r 'fixed in 1.4.2'")]
     Retry(ChangeArgs),
@@ -62,7 +64,7 @@ Examples:
     Undo(ChangeArgs),
     /// Delete dead letters permanently.
     #[command(after_help = "\
-A skipped record is changed only if --id names it.
+A skipped record is changed only if --id names it. Letters in a topic are selected only with --all or --until, which include skipped records.
 
 Examples:
   tenure letters discard billing --until 2026-01-01T00:00:00Z -r 'test orders' --dry-run")]
@@ -251,7 +253,7 @@ async fn show(route: &Route, args: &ShowArgs) -> Result<(), Failure> {
             return Ok(());
         }
     }
-    Err(not_found(&target.group, &route.describe(&page.database)))
+    Err(not_found(&target.group, &route.describe(&page.database, &page.topic)))
 }
 
 async fn read_page(
@@ -285,7 +287,10 @@ async fn change(route: &Route, args: &ChangeArgs, change: Change) -> Result<(), 
 
     let has_found = result.changed > 0 || result.left > 0 || result.repeated;
     if !has_found && !args.selection.id.is_empty() {
-        return Err(not_found(&args.target.group, &route.describe(&result.database)));
+        return Err(not_found(
+            &args.target.group,
+            &route.describe(&result.database, &result.topic),
+        ));
     }
     render::change(route, args, change, &result);
     Ok(())

@@ -1,5 +1,9 @@
 //! Keeps the dead letters of a service without a database in a Kafka topic.
 
+pub(crate) mod count;
+pub(crate) mod letter;
+pub(crate) mod log;
+
 use std::collections::HashMap;
 
 use futures::future::join_all;
@@ -10,7 +14,6 @@ use tenure_sdk::redact::redact_urls;
 use tenure_sdk::sink::SinkError;
 use tenure_sdk::source::Record;
 use tenure_sink_kafka::rdkafka::error::RDKafkaErrorCode;
-use tenure_sink_kafka::rdkafka::message::{Header, OwnedHeaders};
 use tenure_sink_kafka::rdkafka::producer::FutureRecord;
 use tenure_sink_kafka::{Refusal, Sender};
 
@@ -46,6 +49,10 @@ impl LetterTopic {
     /// `None` if the service may not read the topic's settings.
     pub(crate) async fn limits(&self) -> Result<Option<Limits>, SinkError> {
         self.output.describe().await
+    }
+
+    pub(crate) async fn retention_ms(&self) -> Result<Option<u64>, SinkError> {
+        self.output.retention_ms().await
     }
 
     /// Returns when Kafka has acknowledged a letter for each record and reason. The error is that of the first that failed.
@@ -97,7 +104,7 @@ impl LetterTopic {
         let mut letter = FutureRecord::<[u8], [u8]>::to(self.name().as_str());
         letter.key = record.key.as_deref();
         letter.payload = record.value.as_deref();
-        letter.headers = Some(headers(record, &self.group, reason));
+        letter.headers = Some(letter::headers(record, &self.group, reason));
         self.sender.send(letter).await
     }
 
@@ -120,31 +127,4 @@ fn is_too_large(error: &SinkError) -> bool {
 
 fn shorten(text: &str, bytes_max: usize) -> &str {
     &text[..text.floor_char_boundary(bytes_max)]
-}
-
-/// The record's own headers, and then Tenure's. A letter that is rejected again keeps its origin, and does not grow.
-fn headers(record: &Record, group: &GroupId, reason: &str) -> OwnedHeaders {
-    let mut added = vec![
-        ("tenure-id", Some(record.idempotency_key())),
-        ("tenure-group", Some(group.to_string())),
-        ("tenure-topic", Some(record.topic.to_string())),
-        ("tenure-partition", Some(record.partition.index.to_string())),
-        ("tenure-offset", Some(record.offset.to_string())),
-        ("tenure-timestamp", record.timestamp_ms.map(|ms| ms.to_string())),
-        ("tenure-reason", Some(reason.to_owned())),
-    ];
-    if record.headers.iter().any(|(key, _)| key == "tenure-id") {
-        added.retain(|(name, _)| matches!(*name, "tenure-group" | "tenure-reason"));
-    }
-
-    let mut headers = OwnedHeaders::new();
-    for (key, value) in &record.headers {
-        if added.iter().all(|(name, _)| name != key) {
-            headers = headers.insert(Header { key, value: value.as_deref() });
-        }
-    }
-    for (key, value) in &added {
-        headers = headers.insert(Header { key, value: value.as_deref() });
-    }
-    headers
 }

@@ -37,6 +37,21 @@ pub struct Entry {
     pub before: Option<Value>,
 }
 
+impl Entry {
+    /// Takes a single record through the decoder and the `before` step.
+    pub(crate) async fn prepare<X: 'static>(
+        route: &dyn Route<X>,
+        record: &Arc<Delivery>,
+    ) -> Result<Self, BoxError> {
+        let value = route.decode(std::slice::from_ref(record)).await.pop().ok_or("no value")??;
+        let mut entry = Self { value, record: Arc::clone(record), before: None };
+        if route.concurrency().is_some() {
+            entry.before = Some(route.before(&entry).await?);
+        }
+        Ok(entry)
+    }
+}
+
 /// The user's code for one topic, with transactions of type `X`. Each step may fail with [`reject`](crate::reject).
 pub trait Route<X>: Send + Sync + 'static {
     /// Decodes one or more leading records. It is called again for the rest.

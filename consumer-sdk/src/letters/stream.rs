@@ -40,14 +40,18 @@ pub(crate) async fn run(store: Arc<dyn LetterStore>, session: SessionHandle, gro
             continue;
         }
 
-        match Box::pin(open(&session, &group)).await {
+        match Box::pin(open(&session, &group, store.has_topic())).await {
             Ok(stream) => serve(stream, &*store, &session).await,
             Err(error) => tracing::debug!(%error, "cannot open the stream for dead letters"),
         }
     }
 }
 
-async fn open(session: &SessionHandle, group: &GroupId) -> Result<Stream, CallError> {
+async fn open(
+    session: &SessionHandle,
+    group: &GroupId,
+    has_topic: bool,
+) -> Result<Stream, CallError> {
     let coordinator = session.coordinator();
     let opening = coordinator.call(Repeat::OnlyWhenNothingHappened, OPEN_MAX, |channel| {
         let member = session.member();
@@ -56,6 +60,7 @@ async fn open(session: &SessionHandle, group: &GroupId) -> Result<Stream, CallEr
             member: member.to_string(),
             secret: Secret::of_this_process().to_bytes(),
             keeps_order: true,
+            has_topic,
             ..Default::default()
         };
         let (reports, outbound) = mpsc::channel(1);
@@ -77,7 +82,7 @@ async fn serve(mut stream: Stream, store: &dyn LetterStore, session: &SessionHan
         let mut report = v1::LetterReport::default();
         let started = Instant::now();
 
-        if started >= count_at {
+        if started >= count_at && !store.has_topic() {
             report.stored = count(store).await;
             let pause = started.elapsed() * COUNT_SHARE;
             count_at = Instant::now() + pause.clamp(COUNT_INTERVAL_MIN, COUNT_INTERVAL_MAX);
@@ -105,6 +110,12 @@ async fn count(store: &dyn LetterStore) -> Option<v1::StoredLetters> {
 }
 
 async fn perform(store: &dyn LetterStore, task: v1::LetterTask) -> v1::LetterResult {
+    // No error of Kafka quotes a record.
+    if store.has_topic() {
+        let failure = |error: BoxError| super::failure(ErrorCode::Internal, &describe(&*error));
+        return store.perform(task).await.unwrap_or_else(failure);
+    }
+
     bounded(store.perform(task)).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "an operator's request for dead letters has failed");
         super::failure(ErrorCode::Internal, "the request failed in its database, or took too long: see `tenure why` for an outage, and otherwise the member's log, or select fewer letters")

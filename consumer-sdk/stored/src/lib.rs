@@ -19,7 +19,7 @@ use self::deferred_table::DeferredTable;
 use self::dialect::Dialect;
 use self::letter_table::LetterTable;
 use self::retried::RetriedTable;
-pub use self::store::{Claim, Database, Disclosure, Store};
+pub use self::store::{Claim, Database, Disclosure, Listing, Store};
 
 /// A row is overdue once it has been due for this long.
 pub const OVERDUE_MS: u32 = 60_000;

@@ -15,6 +15,7 @@ use tenure_sdk::model::limits::NAME_BYTES_MAX;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::sink::rows::{Columns, Rows, text};
 
+pub use self::list::Listing;
 use crate::{OperatorChange, Tables};
 
 /// A route to a service's database.
@@ -54,12 +55,6 @@ pub enum Disclosure {
 }
 
 impl Store<'_> {
-    /// Whether `task` would reveal something about reasons that are withheld.
-    #[must_use]
-    pub fn withholds(&self, task: &wire::LetterTask) -> bool {
-        !self.disclosure.has_reasons() && selection::examines_reasons(task)
-    }
-
     /// Runs a query that returns one row.
     async fn row(&self, query: &str) -> Result<Columns, BoxError> {
         Ok(self.database.query(query).await?.pop().unwrap_or_default())
@@ -76,6 +71,12 @@ impl Store<'_> {
 }
 
 impl Disclosure {
+    /// Whether `task` would reveal something about reasons that are withheld.
+    #[must_use]
+    pub fn withholds(self, task: &wire::LetterTask) -> bool {
+        !self.has_reasons() && selection::examines_reasons(task)
+    }
+
     const fn has_reasons(self) -> bool {
         matches!(self, Self::Whole | Self::Limited { has_reasons: true, .. })
     }

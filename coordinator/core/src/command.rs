@@ -115,6 +115,21 @@ pub enum Command {
     },
     /// An operator overrules a protection of rollouts.
     OverrideRollout { operator: OperatorContext, group: GroupId, decision: Override },
+    /// A member has passed dead letters in a topic, beginning at `from`.
+    MoveLetterPosition {
+        group: GroupId,
+        member: MemberId,
+        from: Option<LetterPosition>,
+        to: LetterPosition,
+    },
+}
+
+/// A place in a topic of dead letters. The group has retried or discarded its letters before it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LetterPosition {
+    pub topic_id: TopicId,
+    /// By the index of their partition.
+    pub offsets: Vec<NextOffset>,
 }
 
 /// Join of one member.
@@ -514,6 +529,7 @@ impl Command {
             | Self::AnnounceStop { group, .. }
             | Self::FenceForgotten { group, .. }
             | Self::ChangeLetters { group, .. }
+            | Self::MoveLetterPosition { group, .. }
             | Self::OverrideRollout { group, .. }
             | Self::ResumeGroup { group, .. }
             | Self::DeleteGroup { group, .. }

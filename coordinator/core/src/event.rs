@@ -10,7 +10,9 @@ use tenure_model::{
 };
 
 use crate::bisection::Bisection;
-use crate::command::{Failure, OffsetCommit, PatternId, ReleaseReason, TargetChange};
+use crate::command::{
+    Failure, LetterPosition, OffsetCommit, PatternId, ReleaseReason, TargetChange,
+};
 use crate::fault::{Divergence, LogPosition};
 use crate::finished::Finished;
 use crate::history::ChangeKind;
@@ -256,6 +258,10 @@ pub enum Event {
         partition: Partition,
         offset: HomeOffset,
     },
+    LetterPositionMoved {
+        group: GroupId,
+        position: LetterPosition,
+    },
     FinishedRecordsStored {
         group: GroupId,
         partition: Partition,
@@ -377,6 +383,7 @@ pub struct MemberJoined {
     pub selection: Option<String>,
     pub drain_ms: Option<u64>,
     pub declared_types: Option<String>,
+    pub follows: Option<MemberId>,
 }
 
 /// Why a partition became free.
@@ -545,6 +552,7 @@ impl Event {
             | Self::BisectionChanged { group, .. }
             | Self::TrialExtended { group, .. }
             | Self::PartitionBlamed { group, .. }
+            | Self::LetterPositionMoved { group, .. }
             | Self::TopicDisputed { group, .. }
             | Self::TopicIdentified { group, .. }
             | Self::TopicReinstated { group, .. }
@@ -652,6 +660,7 @@ impl Event {
             | Self::FinishedRecordsStored { .. }
             | Self::TrialExtended { .. }
             | Self::PartitionBlamed { .. }
+            | Self::LetterPositionMoved { .. }
             | Self::TopicDisputed { .. }
             | Self::TopicIdentified { .. }
             | Self::PatternRecorded { .. }

@@ -350,6 +350,12 @@ impl State {
                 group.deadlines.set(Deadline::Trial, *until);
                 Ok(())
             }),
+            Event::LetterPositionMoved { group, position } => {
+                self.change_group(group, |group, _| {
+                    group.letter_position = Some(position.clone());
+                    Ok(())
+                })
+            }
             Event::PartitionBlamed { group, partition, count } => {
                 self.change_partition(group, *partition, |state| state.blame_count = *count);
             }

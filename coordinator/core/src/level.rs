@@ -64,8 +64,14 @@ pub(crate) enum Rule {
     UndoneRetries,
     /// A group remembers its event types and which members are new. A move need not wait for a hung member.
     Rollouts,
+    /// A group has a position in its topic of dead letters.
+    LetterPositions,
     /// Records that are finished beyond an offset are remembered, and only a backward move clears their metadata.
     FinishedRecords,
+    /// A process keeps its age and standing when it rejoins, a restart adds no type, and a running selection is never evicted.
+    Departures,
+    /// No witness rejects a record that its lender rejects.
+    RejectionTrials,
     /// An offset committed without metadata keeps the metadata committed before it.
     #[cfg(feature = "next-level")]
     KeptMetadata,
@@ -88,7 +94,10 @@ impl Rule {
             Self::Patterns | Self::GroupRequests => FeatureLevel(5),
             Self::SecondOpinions | Self::Letters => FeatureLevel(6),
             Self::UndoneRetries | Self::Rollouts => FeatureLevel(7),
-            Self::FinishedRecords => FeatureLevel(8),
+            Self::LetterPositions
+            | Self::FinishedRecords
+            | Self::Departures
+            | Self::RejectionTrials => FeatureLevel(8),
             #[cfg(feature = "next-level")]
             Self::KeptMetadata => FeatureLevel(9),
         }
@@ -116,6 +125,11 @@ pub fn minimum_level(command: &Command) -> FeatureLevel {
         {
             Rule::Patterns
         }
+        Command::RecordFindings { findings }
+            if findings.iter().any(|(.., one)| one.trial().is_some_and(|it| it.is_rejection)) =>
+        {
+            Rule::RejectionTrials
+        }
         Command::RecordFindings { .. } => Rule::SecondOpinions,
         Command::ChangeSettings { changes, .. }
             if changes.iter().any(|(name, _)| name == crate::opinion::SETTING) =>
@@ -124,6 +138,7 @@ pub fn minimum_level(command: &Command) -> FeatureLevel {
         }
         Command::ChangeLetters { change: LetterChange::Undo, .. } => Rule::UndoneRetries,
         Command::ChangeLetters { .. } => Rule::Letters,
+        Command::MoveLetterPosition { .. } => Rule::LetterPositions,
         Command::OverrideRollout { .. } => Rule::Rollouts,
         _ => return FeatureLevel::FIRST,
     };
@@ -159,6 +174,12 @@ impl State {
             return true;
         }
         self.level >= rule.since()
+    }
+
+    /// Whether [`crate::opinion::Trial::is_rejection`] may be set.
+    #[must_use]
+    pub fn tries_rejections(&self) -> bool {
+        self.follows(Rule::RejectionTrials)
     }
 
     /// Rejects a command that the current level lacks.

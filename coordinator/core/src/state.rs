@@ -12,7 +12,7 @@ use tenure_model::{
 
 use crate::Rejection;
 use crate::bisection::Bisection;
-use crate::command::{Failure, PatternId, ReleaseReason, TargetChange};
+use crate::command::{Failure, LetterPosition, PatternId, ReleaseReason, TargetChange};
 use crate::continuity::FormerOwner;
 use crate::deadline::{Deadline, Deadlines, Timing};
 use crate::event::{FreeCause, OperatorAction};
@@ -122,6 +122,9 @@ pub struct Group {
     /// From feature level 7.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acceptance: Option<Acceptance>,
+    /// Set if its dead letters are in a topic. From feature level 8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub letter_position: Option<LetterPosition>,
     /// Follows from the rest; [`Group::rebuild_derived`] makes it anew after a snapshot was read.
     #[serde(skip)]
     pub derived: Derived,

@@ -140,6 +140,7 @@ fn newest_transcripts() -> Vec<(&'static str, String)> {
         ("faults", play(NEWEST, faults::commands())),
         ("finished", finished::play(NEWEST).text),
         ("rejoins", rejoins::transcript(NEWEST)),
+        ("letter-positions", letters::positions(NEWEST)),
         ("opinions", opinions::transcript(NEWEST)),
         ("rollouts", rollouts::rollout(NEWEST).text),
         ("letters", letters::transcript(NEWEST)),

@@ -4,6 +4,7 @@ mod attachments;
 mod change;
 mod dispatch;
 mod requests;
+mod stream;
 
 use std::time::Duration;
 
@@ -11,13 +12,13 @@ use tenure_core::command::LetterChange;
 use tenure_model::{ErrorCode, GroupId, MemberId};
 use tenure_proto::convert::{Malformed, name};
 use tenure_proto::v1;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 pub(super) use self::attachments::Attachments;
-use self::attachments::Job;
+use self::stream::Stream;
 use super::Services;
 use super::status_layer::with_error_code;
 use crate::access::Call;
@@ -50,7 +51,7 @@ impl v1::letters_server::Letters for Services {
         );
 
         let member = self.attached_member(&group, None).await?;
-        let task = v1::LetterTask { list: Some(list), batch: None };
+        let task = v1::LetterTask { list: Some(list), ..Default::default() };
         let result = self.run_letter_task(&group, &member, task).await?;
         Ok(Response::new(result.list.ok_or_else(|| unexpected("list of letters"))?))
     }
@@ -103,58 +104,11 @@ impl v1::letters_server::Letters for Services {
         }
 
         let (tasks, outbound) = mpsc::channel(1);
-        let jobs = self.0.attachments.attach(&group, member);
-        tokio::spawn(Stream { services: self.clone(), group, reports, tasks, jobs }.run());
+        let has_topic = first.has_topic;
+        let jobs = self.0.attachments.attach(&group, member.clone(), has_topic);
+        tokio::spawn(
+            Stream { services: self.clone(), group, member, has_topic, reports, tasks, jobs }.run(),
+        );
         Ok(Response::new(ReceiverStream::new(outbound)))
-    }
-}
-
-/// The stream of one member.
-struct Stream {
-    services: Services,
-    group: GroupId,
-    reports: Streaming<v1::LetterReport>,
-    tasks: mpsc::Sender<Result<v1::LetterTask, Status>>,
-    jobs: mpsc::Receiver<Job>,
-}
-
-impl Stream {
-    /// Runs for as long as this node leads.
-    async fn run(self) {
-        let mut closing = self.services.0.closing.clone();
-        let mut leadership = self.services.0.raft.leadership();
-        tokio::select! {
-            _ = closing.wait_for(|closing| *closing) => {}
-            _ = leadership.wait_for(|now| !now.is_me) => {}
-            () = self.relay() => {}
-        }
-    }
-
-    async fn relay(mut self) {
-        let mut caller: Option<oneshot::Sender<v1::LetterResult>> = None;
-        loop {
-            tokio::select! {
-                () = self.tasks.closed() => return,
-                report = self.reports.message() => {
-                    let Ok(Some(report)) = report else { return };
-                    if let Some(stored) = report.stored {
-                        let shared = &self.services.0;
-                        shared.attachments.set_count(&self.group, stored, shared.clock.now());
-                    }
-                    if let Some(result) = report.result
-                        && let Some(caller) = caller.take()
-                    {
-                        // The caller may have given up.
-                        drop(caller.send(result));
-                    }
-                }
-                job = self.jobs.recv(), if caller.is_none() => {
-                    let Some(Job { task, result }) = job else { return };
-                    if !result.is_closed() && self.tasks.try_send(Ok(task)).is_ok() {
-                        caller = Some(result);
-                    }
-                }
-            }
-        }
     }
 }

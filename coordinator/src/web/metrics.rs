@@ -147,7 +147,7 @@ fn of_events(
 /// A fact about each group; nothing where it is not known.
 type OfGroup = (&'static str, &'static str, fn(&v1::GroupSummary) -> Option<f64>);
 
-const OF_GROUPS: [OfGroup; 26] = [
+const OF_GROUPS: [OfGroup; 29] = [
     (
         "tenure_group_healthy",
         "1 while there is evidence that all partitions make progress",
@@ -174,14 +174,33 @@ const OF_GROUPS: [OfGroup; 26] = [
     ("tenure_group_dead_letters", "Dead letters since the running members started", |group| {
         Some(number(group.dead_letters.as_ref()?.count))
     }),
-    ("tenure_group_stored_letters", "Dead letters in the database, up to 10000", |group| {
-        Some(number(group.stored_letters?.count))
-    }),
+    (
+        "tenure_group_stored_letters",
+        "Open dead letters in the database or topic, up to 10000",
+        |group| Some(number(group.stored_letters?.count)),
+    ),
     (
         "tenure_group_stored_letters_age_seconds",
         "How old the count of stored letters is",
         |group| Some(seconds(group.stored_letters?.age_ms)),
     ),
+    (
+        "tenure_group_stored_letters_is_upper_bound",
+        "1 if that count of a topic includes other groups' letters",
+        |group| {
+            Some(number(u64::from(
+                group.stored_letters.filter(|stored| stored.in_topic)?.is_upper_bound,
+            )))
+        },
+    ),
+    (
+        "tenure_group_stored_letters_expiry_seconds",
+        "Time until retention may remove the oldest letter in a topic",
+        |group| Some(seconds(group.stored_letters?.expires_in_ms?)),
+    ),
+    ("tenure_group_removed_letters", "The most open letters that Kafka has removed", |group| {
+        Some(number(group.stored_letters.filter(|stored| stored.in_topic)?.removed))
+    }),
     ("tenure_group_dead_letters_per_minute", "Dead letters in the last minute", |group| {
         Some(number(group.dead_letters.as_ref()?.last_minute))
     }),

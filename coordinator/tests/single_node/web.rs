@@ -193,7 +193,13 @@ async fn metrics_of_a_run_are_those_that_the_page_the_alerts_and_the_dashboard_n
         "tenure_node_problem",
     ]);
     // These need a service; `service/letters` covers them.
-    exported.extend(["tenure_group_stored_letters", "tenure_group_stored_letters_age_seconds"]);
+    exported.extend([
+        "tenure_group_stored_letters",
+        "tenure_group_stored_letters_age_seconds",
+        "tenure_group_stored_letters_is_upper_bound",
+        "tenure_group_stored_letters_expiry_seconds",
+        "tenure_group_removed_letters",
+    ]);
     let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let read = |name: &str| std::fs::read_to_string(docs.join(name)).unwrap();
     let page = read("reference/metrics.md");

@@ -77,8 +77,21 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "At least {{ $value }} dead letters of {{ $labels.group }} wait in its database."
+          summary: "About {{ $value }} dead letters of {{ $labels.group }} wait."
           next: Run `tenure letters list {{ $labels.group }}`, and retry or discard them.
+      - alert: TenureLettersExpiring
+        expr: min by (group) (last_over_time(tenure_group_stored_letters_expiry_seconds[2m])) < 86400
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "Kafka may remove a dead letter of {{ $labels.group }} in {{ $value | humanizeDuration }}."
+          next: Run `tenure letters list {{ $labels.group }}`, and retry or discard the letters, or raise the topic's retention.
+      - alert: TenureLettersRemoved
+        expr: max by (group) (last_over_time(tenure_group_removed_letters[10m])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "Kafka has removed up to {{ $value }} open dead letters of {{ $labels.group }}."
+          next: Run `tenure why {{ $labels.group }}`.
       - alert: TenureDeadLetterFlood
         expr: max by (group) (tenure_group_dead_letters_per_minute) >= 100
         for: 2m

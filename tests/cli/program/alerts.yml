@@ -146,6 +146,16 @@ tests:
       - *silent
       - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureLettersStored"}', value: 1}]}
 
+  - name: letters in a topic, which near their retention and are then removed
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'tenure_group_stored_letters_expiry_seconds{group="billing"}', values: 88800-60x60}
+      - {series: 'tenure_group_removed_letters{group="billing"}', values: 0x50 3x10}
+    promql_expr_test:
+      - *silent
+      - {expr: *firing, eval_time: 60m, exp_samples: [{labels: '{alertname="TenureLettersExpiring"}', value: 1}, {labels: '{alertname="TenureLettersRemoved"}', value: 1}]}
+
   - name: flood of dead letters
     interval: 1m
     input_series:

@@ -165,6 +165,7 @@ fn what(event: &Event) -> Option<String> {
         | Event::BisectionChanged { .. }
         | Event::TrialExtended { .. }
         | Event::PartitionBlamed { .. }
+        | Event::LetterPositionMoved { .. }
         | Event::TopicDisputed { .. }
         | Event::TopicIdentified { .. }
         | Event::TopicReinstated { .. }

@@ -1,5 +1,7 @@
 //! Generated letters and commands have the same result on every route as on a sorted list in memory.
 
+mod in_topic;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use rand::rngs::StdRng;

@@ -1,15 +1,14 @@
-//! `examples/notifier`, and the manual's recipe for its letters.
+//! `examples/notifier`, and the retry of its letter.
 
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
-use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
-use tenure_harness::pipeline::{Pipeline, TIMEOUT, eventually};
+use tenure_harness::pipeline::{Pipeline, eventually};
 use tenure_harness::process::Process;
 use tenure_harness::servers::python::Package;
-use tenure_harness::servers::{kafka, repository, require};
+use tenure_harness::servers::{repository, require};
 use tokio::net::TcpListener;
 
 use crate::embedded::{RUNTIME, bills_pipeline};
@@ -35,9 +34,9 @@ fn serve_api(requests: Requests) -> String {
     url
 }
 
-fn run(pipeline: &Pipeline, url: &str, arguments: &[&str]) -> Process {
+fn run(pipeline: &Pipeline, url: &str) -> Process {
     let mut program = Package::shared().unwrap().python();
-    program.arg(repository().join("examples/notifier/notifier.py")).args(arguments);
+    program.arg(repository().join("examples/notifier/notifier.py"));
     program.envs(pipeline.variables()).env_remove("DATABASE_URL");
     Process::spawn("notifier", program.env("MAILS_TOPIC", &pipeline.name).env("API_URL", url))
 }
@@ -46,17 +45,7 @@ fn run(pipeline: &Pipeline, url: &str, arguments: &[&str]) -> Process {
 fn notifier_repeats_a_call_and_retries_a_letter_under_the_original_key() {
     let Some(_) = require(Package::shared()) else { return };
     let Some(pipeline) = bills_pipeline(1) else { return };
-    let letters = format!("{}.dead", pipeline.name);
-    for topic in [&letters, &format!("dead-again.{}", pipeline.name)] {
-        pipeline.kafka.create_topic(topic, 1);
-    }
-
-    // Earlier letters that no fix can decode exceed the default limit of letters in a row.
-    let producer: BaseProducer = pipeline.kafka.client_config().create().unwrap();
-    for _ in 0..12 {
-        kafka::send(&producer, BaseRecord::to(&letters).payload(b"{".as_slice()));
-    }
-    producer.flush(TIMEOUT).unwrap();
+    pipeline.kafka.create_topic(&format!("{}.dead", pipeline.name), 1);
     pipeline.produce(0, &[r#"{"to":"ann"}"#, r#"{"to":"bob"}"#, r#"{"to":"eve"}"#]);
 
     let requests = Requests::default();
@@ -64,9 +53,9 @@ fn notifier_repeats_a_call_and_retries_a_letter_under_the_original_key() {
     let await_requests =
         |count| eventually(|| requests.lock().unwrap().clone(), |all| all.len() == count);
 
-    let _service = run(&pipeline, &url, &[]);
+    let _service = run(&pipeline, &url);
     await_requests(4);
-    let _retry = run(&pipeline, &url, &["retry"]);
+    pipeline.operate("letters retry @ --all");
     let all = await_requests(5);
 
     assert_eq!([&all[1], &all[4]], [&all[0], &all[2]]);

@@ -16,7 +16,7 @@ const REASON_CHARS: usize = 100;
 
 pub(super) fn list(route: &Route, args: &ListArgs, listing: &v1::ListLettersResponse) {
     let ListArgs { target, selection, .. } = args;
-    let v1::ListLettersResponse { letters, reasons, total, database, .. } = listing;
+    let v1::ListLettersResponse { letters, reasons, total, database, topic, .. } = listing;
     let next_page = Some(&listing.next_page_token).filter(|token| !token.is_empty());
     let notices = notices(listing);
 
@@ -33,7 +33,7 @@ pub(super) fn list(route: &Route, args: &ListArgs, listing: &v1::ListLettersResp
         return with_route(target.output, result, route, database);
     }
 
-    note_route(route, database);
+    note_route(route, database, topic);
     if letters.is_empty() && reasons.is_empty() {
         line(format_args!("no {} of {} matches", selection.noun(), target.group));
         return note_pattern(selection);
@@ -72,9 +72,9 @@ fn note_pattern(selection: &Selection) {
     }
 }
 
-fn note_route(route: &Route, database: &str) {
+fn note_route(route: &Route, database: &str, topic: &str) {
     let notice = route.notice.as_ref().map(|notice| format!("; {notice}")).unwrap_or_default();
-    complain(format_args!("note: {}{notice}", route.describe(database)));
+    complain(format_args!("note: {}{notice}", route.describe(database, topic)));
 }
 
 /// A long reason ends without a mark, so that each printed one can be passed to `--matching`.
@@ -109,12 +109,14 @@ pub(super) fn change(
     result: &v1::ChangeLettersResponse,
 ) {
     let ChangeArgs { target, selection, dry_run, .. } = args;
-    let v1::ChangeLettersResponse { changed, left, skipped, repeated, .. } = *result;
+    let v1::ChangeLettersResponse { changed, left, skipped, repeated, rejected, .. } = *result;
+    let is_in_topic = !result.topic.is_empty();
     if target.output != Output::Table {
         let fields = json!({
             "changed": changed,
             "left": left,
             "skipped": skipped,
+            "rejected": is_in_topic.then_some(rejected),
             "dry_run": dry_run,
             "request_id": (!result.request_id.is_empty()).then_some(&result.request_id),
             "repeated": repeated,
@@ -122,9 +124,11 @@ pub(super) fn change(
         return with_route(target.output, fields, route, &result.database);
     }
 
-    note_route(route, &result.database);
+    note_route(route, &result.database, &result.topic);
     let group = &target.group;
     let verb = match (change, dry_run) {
+        (Change::Retry, true) if is_in_topic => "would retry",
+        (Change::Retry, false) if is_in_topic => "retried",
         (Change::Retry, true) => "would make due",
         (Change::Retry, false) => "made due",
         (Change::Undo, true) => "would turn into dead letters",
@@ -146,13 +150,21 @@ pub(super) fn change(
             count(left, selection.noun())
         ));
     }
-    if skipped > 0 {
+    if skipped > 0 && is_in_topic {
+        line(format_args!("among them: {}", count(skipped, "skipped record")));
+    } else if skipped > 0 {
         line(format_args!(
             "left in place: {}, which only --id selects",
             count(skipped, "skipped record")
         ));
     }
-    if changed > 0 && change == Change::Retry && !dry_run {
+    if rejected > 0 {
+        line(format_args!(
+            "failed again: {}, which `tenure letters list {group}` shows",
+            count(rejected, "dead letter")
+        ));
+    }
+    if changed > 0 && change == Change::Retry && !dry_run && !is_in_topic {
         line(format_args!(
             "next: the service retries them; `tenure why {group}` shows how many remain, and `tenure letters undo` takes them back"
         ));
@@ -175,7 +187,7 @@ pub(super) fn letter(
         return with_route(output, fields, route, &page.database);
     }
 
-    note_route(route, &page.database);
+    note_route(route, &page.database, &page.topic);
     let field = |name: &str, value: &str| line(format_args!("{name:<10} {}", shown(value)));
     field("id", &letter.id);
     field("partition", &format!("{}/{}", letter.topic, letter.partition));

@@ -106,11 +106,14 @@ impl Route {
         }
     }
 
-    /// A phrase for messages.
-    pub(super) fn describe(&self, reported: &str) -> String {
+    /// A phrase for messages, given the database or the `topic` that a response has reported.
+    pub(super) fn describe(&self, reported: &str, topic: &str) -> String {
         let database = self.database(reported).map_or("of a member".into(), shown);
         match self.backend {
             Backend::Database(_) => format!("directly in the database {database}"),
+            Backend::Member(_) if !topic.is_empty() => {
+                format!("through the cluster at {}, in the topic {}", self.location, shown(topic))
+            }
             Backend::Member(_) => {
                 format!("through the cluster at {}, in the database {database}", self.location)
             }

@@ -127,7 +127,7 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
         let record =
             Delivery::new(letter.record, &Arc::new(grant.clone()), Origin::Letter, u32::MAX);
 
-        let entries = match prepare_entry(&*route, &record).await {
+        let entries = match Entry::prepare(&*route, &record).await {
             Ok(entry) => vec![entry],
             Err(error) => match Fate::of(&error, &self.worker.home, &record) {
                 Some(Fate::Skipped) => Vec::new(),
@@ -141,18 +141,6 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
     fn table(&self) -> &LetterTable {
         &self.worker.stored_tables().letters
     }
-}
-
-async fn prepare_entry<X: Transaction>(
-    route: &dyn Route<X>,
-    record: &Arc<Delivery>,
-) -> Result<Entry, BoxError> {
-    let value = route.decode(std::slice::from_ref(record)).await.pop().context("no value")??;
-    let mut entry = Entry { value, record: Arc::clone(record), before: None };
-    if route.concurrency().is_some() {
-        entry.before = Some(route.before(&entry).await?);
-    }
-    Ok(entry)
 }
 
 impl<X: Transaction> fmt::Debug for DeadLetters<X> {

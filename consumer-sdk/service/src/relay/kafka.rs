@@ -9,7 +9,9 @@ use tenure_kafka::mock::is_mock;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::{NextOffset, TopicName};
 use tenure_sdk::sink::{FencedSink, SinkError};
-use tenure_sink_kafka::rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
+use tenure_sink_kafka::rdkafka::admin::{
+    AdminClient, AdminOptions, ConfigResource, ResourceSpecifier,
+};
 use tenure_sink_kafka::rdkafka::client::DefaultClientContext;
 use tenure_sink_kafka::rdkafka::message::Header;
 use tenure_sink_kafka::rdkafka::producer::BaseRecord;
@@ -88,6 +90,18 @@ impl Output {
 
     /// The current limits; `None` without `DESCRIBE_CONFIGS` on the topic, and on a mock cluster.
     pub(crate) async fn describe(&self) -> Result<Option<Limits>, SinkError> {
+        let found = self.read_settings().await?;
+        let setting = |name| found.as_ref()?.get(name)?.value.as_deref();
+        Ok(Limits::parse(setting("max.message.bytes"), setting("cleanup.policy")))
+    }
+
+    /// The topic's `retention.ms`; `None` in the same cases, and if it has no limit.
+    pub(crate) async fn retention_ms(&self) -> Result<Option<u64>, SinkError> {
+        let found = self.read_settings().await?;
+        Ok(found.and_then(|found| found.get("retention.ms")?.value.as_deref()?.parse().ok()))
+    }
+
+    async fn read_settings(&self) -> Result<Option<ConfigResource>, SinkError> {
         let admin = self.connect().await?;
         if self.cluster_id.get().is_some_and(|id| is_mock(id)) {
             tokio::task::spawn_blocking(move || drop(admin));
@@ -100,9 +114,7 @@ impl Output {
         // Closing the client blocks.
         tokio::task::spawn_blocking(move || drop(admin));
 
-        let found = described.map_err(SinkError::transient)?.pop().and_then(Result::ok);
-        let setting = |name| found.as_ref()?.get(name)?.value.as_deref();
-        Ok(Limits::parse(setting("max.message.bytes"), setting("cleanup.policy")))
+        Ok(described.map_err(SinkError::transient)?.pop().and_then(Result::ok))
     }
 
     /// Creates an admin client. The first that reaches a broker also reads the cluster's ID.

@@ -1,6 +1,7 @@
 //! What the consumer and the coordinator need of the dead letters. None of it runs the user's code.
 
 mod in_topic;
+mod retry;
 
 use std::any::Any;
 use std::sync::Arc;
@@ -18,11 +19,12 @@ use self::in_topic::LettersInTopic;
 pub(super) use self::in_topic::send;
 use super::Worker;
 use crate::home::{Home, Transaction, Writer};
+use crate::letter_topic::count::COUNT_MAX;
 use crate::settings::Settings;
 use crate::stored::deferred::Deferred;
 
-/// Each process counts every few seconds, so it stops at this number.
-const COUNT_MAX: u64 = 10_000;
+const REASONS_WITHHELD: &str =
+    "TENURE_REPORT_REASONS is off, so letters cannot be grouped or matched by reason";
 
 /// The dead letters of a running service; `None` if it keeps none.
 pub(crate) fn store<X: Transaction>(
@@ -38,7 +40,7 @@ pub(crate) fn store<X: Transaction>(
         has_records: settings.report_records,
     };
     Some(match &worker.letter_topic {
-        Some(topic) => Arc::new(LettersInTopic(Arc::clone(topic))),
+        Some(topic) => Arc::new(LettersInTopic::new(worker, topic, settings, disclosure)),
         None => Arc::new(Letters { worker: Arc::clone(worker), disclosure }),
     })
 }
@@ -85,6 +87,10 @@ impl<X: Transaction> LetterStore for Letters<X> {
         })
     }
 
+    fn has_topic(&self) -> bool {
+        false
+    }
+
     fn count(&self) -> BoxFuture<'_, Result<wire::StoredLetters, BoxError>> {
         Box::pin(async move {
             let query = self.worker.stored_tables().letters.select_count(COUNT_MAX + 1);
@@ -94,8 +100,8 @@ impl<X: Transaction> LetterStore for Letters<X> {
             Ok(wire::StoredLetters {
                 count: count.min(COUNT_MAX),
                 has_more: count > COUNT_MAX,
-                age_ms: 0,
                 database_hash: text(&row, 1).unwrap_or_default().parse()?,
+                ..Default::default()
             })
         })
     }
@@ -112,9 +118,8 @@ impl<X: Transaction> LetterStore for Letters<X> {
             }
 
             let store = self.worker.store(self.disclosure);
-            if store.withholds(&task) {
-                let message = "TENURE_REPORT_REASONS is off, so letters cannot be grouped or matched by reason";
-                return Ok(failure(ErrorCode::Unsupported, message));
+            if self.disclosure.withholds(&task) {
+                return Ok(failure(ErrorCode::Unsupported, REASONS_WITHHELD));
             }
 
             let mut result = wire::LetterResult::default();

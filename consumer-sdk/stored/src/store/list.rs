@@ -1,11 +1,14 @@
 //! Lists records. The query reads only what the route discloses, and the database cuts what is too long.
 
+mod listing;
+
 use std::collections::BTreeSet;
 
 use tenure_sdk::letters::wire;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::sink::rows::{Columns, text};
 
+pub use self::listing::Listing;
 use super::reasons::{Filter, Groups, Reason};
 use super::scan::Found;
 use super::selection::time_ms;

@@ -1,12 +1,14 @@
-//! Logs a request to change dead letters, so that every Raft leader recognizes its ID and knows its time.
+//! Logs a request to change dead letters, so that every Raft leader recognizes its ID and knows its time, and keeps a
+//! group's position among the letters in a topic.
 
-use tenure_model::GroupId;
+use tenure_model::{GroupId, MemberId};
 
 use super::Decided;
 use super::operator::{Wish, acted, check_operator};
-use crate::State;
-use crate::command::{LetterChange, OperatorContext};
+use crate::command::{LetterChange, LetterPosition, OperatorContext};
 use crate::event::OperatorAction;
+use crate::level::Rule;
+use crate::{Event, Rejection, Reply, State};
 
 impl LetterChange {
     /// Its name in the history and in the audit log.
@@ -35,5 +37,32 @@ impl State {
 
         check_operator(operator)?;
         Ok(acted(operator, wish, self.group(id)?.epoch, Vec::new(), Vec::new()))
+    }
+
+    /// Whether the feature level allows a position in a topic of dead letters.
+    #[must_use]
+    pub fn keeps_letter_positions(&self) -> bool {
+        self.follows(Rule::LetterPositions)
+    }
+
+    pub(super) fn move_letter_position(
+        &self,
+        group: &GroupId,
+        member: &MemberId,
+        from: Option<&LetterPosition>,
+        to: &LetterPosition,
+    ) -> Decided {
+        self.member(group, member)?;
+
+        // A member that was slow has lost its task to another, and would reopen the letters which that one has passed.
+        if self.group(group)?.letter_position.as_ref() != from {
+            return Err(Rejection::InUse {
+                what: "another member has moved the position of the dead letters".into(),
+            });
+        }
+        Ok((
+            Reply::Done,
+            vec![Event::LetterPositionMoved { group: group.clone(), position: to.clone() }],
+        ))
     }
 }

@@ -82,6 +82,9 @@ impl State {
             Command::ChangeLetters { operator, group, change, subject } => {
                 self.change_letters(operator, group, *change, subject)
             }
+            Command::MoveLetterPosition { group, member, from, to } => {
+                self.move_letter_position(group, member, from.as_ref(), to)
+            }
             Command::OverrideRollout { operator, group, decision } => {
                 self.override_rollout(operator, group, *decision)
             }

@@ -164,6 +164,7 @@ fn describe_event(event: &Event) -> String {
         }
         Event::HomeOffsetStored { partition, .. } => format!("home offset of {partition} stored"),
         Event::BisectionChanged { .. } => "bisection changed".to_owned(),
+        Event::LetterPositionMoved { .. } => "letter position moved".to_owned(),
         Event::TrialExtended { .. } => "trial extended".to_owned(),
         Event::PartitionBlamed { partition, .. } => format!("{partition} blamed"),
         Event::TopicDisputed { member, topic_id: Some(id), .. } => format!("{member} reports {id}"),

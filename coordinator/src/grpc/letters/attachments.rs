@@ -27,6 +27,8 @@ pub(in crate::grpc) struct Attachments {
 pub(super) struct Attachment {
     pub(super) member: MemberId,
     pub(super) jobs: mpsc::Sender<Job>,
+    /// Whether its letters are in a topic.
+    pub(super) has_topic: bool,
     failure_count: u64,
 }
 
@@ -43,7 +45,9 @@ impl Attachments {
             let age = now.since(*at);
             if age < COUNT_AGE_MAX {
                 let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-                recent.insert(group.clone(), v1::StoredLetters { age_ms, ..*stored });
+                let expires_in_ms = stored.expires_in_ms.map(|ms| ms.saturating_sub(age_ms));
+                recent
+                    .insert(group.clone(), v1::StoredLetters { age_ms, expires_in_ms, ..*stored });
             }
         }
         recent
@@ -63,9 +67,14 @@ impl Attachments {
     }
 
     /// Replaces an earlier stream of the member, which then ends.
-    pub(super) fn attach(&self, group: &GroupId, member: MemberId) -> mpsc::Receiver<Job> {
+    pub(super) fn attach(
+        &self,
+        group: &GroupId,
+        member: MemberId,
+        has_topic: bool,
+    ) -> mpsc::Receiver<Job> {
         let (jobs, queue) = mpsc::channel(JOBS_MAX);
-        let attached = Attachment { member: member.clone(), jobs, failure_count: 0 };
+        let attached = Attachment { member: member.clone(), jobs, has_topic, failure_count: 0 };
         self.members.lock().entry(group.clone()).or_default().insert(member, attached);
         queue
     }
@@ -86,7 +95,7 @@ impl Attachments {
 }
 
 impl Attachment {
-    fn is_usable(&self, state: &State, group: &GroupId) -> bool {
+    pub(super) fn is_usable(&self, state: &State, group: &GroupId) -> bool {
         !self.jobs.is_closed() && state.member(group, &self.member).is_ok()
     }
 }

@@ -46,16 +46,25 @@ impl Services {
             dry_run: true,
             ..Default::default()
         };
-        let v1::LetterBatchResult { changed, left, skipped, as_of_unix_ms, database, .. } =
-            self.run_letter_batch(&group, &member, count.clone()).await?;
+        let v1::LetterBatchResult {
+            changed,
+            left,
+            skipped,
+            as_of_unix_ms,
+            database,
+            topic,
+            end,
+            ..
+        } = self.run_letter_batch(&group, &member, count.clone()).await?;
 
         let preview = v1::ChangeLettersResponse {
             request_id: id.to_string(),
             changed,
             left,
             skipped,
-            repeated: false,
             database,
+            topic,
+            ..Default::default()
         };
         if dry_run {
             return Ok(preview);
@@ -72,13 +81,14 @@ impl Services {
             selection: Some(as_first_requested(change, selection, as_of_unix_ms, age_ms)?),
             dry_run: false,
             expires_unix_ms: as_of_unix_ms.saturating_add(BATCH_LIFETIME_MS),
+            end,
             ..count
         };
-        let changed =
+        let (changed, rejected) =
             self.run_letter_batches(&group, &member, change, first).await.map_err(interrupted)?;
 
         call.describe(action, &subject, format!("request {id}, {changed} changed"));
-        Ok(v1::ChangeLettersResponse { changed, repeated: age_ms.is_some(), ..preview })
+        Ok(v1::ChangeLettersResponse { changed, rejected, repeated: age_ms.is_some(), ..preview })
     }
 
     /// Returns the milliseconds since the first call, if this one repeats it.
@@ -100,21 +110,23 @@ impl Services {
         }))
     }
 
-    /// Returns the number of changed letters.
+    /// Returns the number of changed letters, and of those that were rejected again.
     async fn run_letter_batches(
         &self,
         group: &GroupId,
         member: &Attachment,
         change: LetterChange,
         mut batch: v1::LetterBatch,
-    ) -> Result<u64, CallError> {
+    ) -> Result<(u64, u64), CallError> {
         let mut changed = 0_u64;
+        let mut rejected = 0_u64;
         loop {
             self.check_letter_request(group, Some(change)).await?;
             let result = self.run_letter_batch(group, member, batch.clone()).await?;
             changed = changed.saturating_add(result.changed);
+            rejected = rejected.saturating_add(result.rejected);
             if result.last_id.is_empty() {
-                return Ok(changed);
+                return Ok((changed, rejected));
             }
 
             batch.after_id = result.last_id;
@@ -128,7 +140,7 @@ impl Services {
         member: &Attachment,
         batch: v1::LetterBatch,
     ) -> Result<v1::LetterBatchResult, CallError> {
-        let task = v1::LetterTask { list: None, batch: Some(batch) };
+        let task = v1::LetterTask { batch: Some(batch), ..Default::default() };
         let result = Box::pin(self.run_letter_task(group, member, task)).await?;
         result.batch.ok_or_else(|| unexpected("change of letters"))
     }

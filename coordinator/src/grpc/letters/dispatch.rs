@@ -18,21 +18,36 @@ const ATTACH_WAIT: Duration = Duration::from_secs(10);
 const ATTACH_POLL: Duration = Duration::from_millis(100);
 const RESULT_WAIT: Duration = Duration::from_secs(30);
 
+/// A group without a database that has no position in a topic has no member to attach, unless it has just started.
+const FIRST_ATTACH_WAIT: Duration = Duration::from_secs(3);
+
 impl Services {
     pub(super) async fn run_letter_task(
         &self,
         group: &GroupId,
-        Attachment { member, jobs, .. }: &Attachment,
+        attached: &Attachment,
         task: v1::LetterTask,
     ) -> Result<v1::LetterResult, CallError> {
-        let (result, response) = oneshot::channel();
+        let Attachment { member, jobs, has_topic, .. } = attached;
+        let calls_handlers =
+            *has_topic && task.batch.as_ref().is_some_and(|batch| !batch.dry_run && !batch.discard);
+
+        let (result, mut response) = oneshot::channel();
         if jobs.try_send(Job { task, result }).is_err() {
             let message =
                 format!("{member} is busy with other requests for letters: try again shortly");
             return Err(CallError::new(ErrorCode::Overloaded, message));
         }
 
-        let error = match timeout(RESULT_WAIT, response).await {
+        // A handler has its own deadline, and a second member would call it for the same letter.
+        let is_member =
+            || self.0.raft.with_machine(|machine| attached.is_usable(machine.state(), group));
+        let mut responded = timeout(RESULT_WAIT, &mut response).await;
+        while responded.is_err() && calls_handlers && is_member() {
+            responded = timeout(ATTACH_POLL, &mut response).await;
+        }
+
+        let error = match responded {
             Ok(Ok(result)) => {
                 let Some(error) = &result.error else { return Ok(result) };
                 let is_refusal = error.code == ErrorCode::Unsupported.as_str();
@@ -55,8 +70,8 @@ impl Services {
         group: &GroupId,
         change: Option<LetterChange>,
     ) -> Result<Attachment, CallError> {
-        let deadline = Instant::now() + ATTACH_WAIT;
-        while Instant::now() < deadline {
+        let started = Instant::now();
+        while started.elapsed() < ATTACH_WAIT {
             self.check_letter_request(group, change).await?;
             let selected = self
                 .0
@@ -66,8 +81,9 @@ impl Services {
                 return Ok(selected);
             }
 
-            // Most groups without a database never attach a member, and the others only name their topic.
-            self.0.raft.with_machine(|machine| check_home(machine.state(), group))?;
+            if started.elapsed() >= FIRST_ATTACH_WAIT {
+                self.0.raft.with_machine(|machine| check_home(machine.state(), group))?;
+            }
             sleep(ATTACH_POLL).await;
         }
         Err(no_member(group))
@@ -86,22 +102,33 @@ impl Services {
 
 fn check_group(state: &State, id: &GroupId, change: Option<LetterChange>) -> Result<(), CallError> {
     let group = state.group(id)?;
-    if group.members.is_empty() {
-        return Err(unsupported(&format!("{id} has no members: start its service")));
-    }
-    if change.is_some() && group.is_fenced() {
-        return Err(unsupported("the members of a fenced group must not write: unfence it"));
-    }
-    Ok(())
+    let is_in_sink = group.settings.home == Home::Sink;
+
+    let problem = if group.members.is_empty() {
+        format!("{id} has no members: start its service")
+    } else if change.is_some() && group.is_fenced() {
+        "the members of a fenced group must not write: unfence it".to_owned()
+    } else if change.is_some() && !is_in_sink && !state.keeps_letter_positions() {
+        "a change of letters in a topic needs feature level 8: finish the upgrade of the cluster"
+            .to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(if is_in_sink {
+        unsupported(&problem)
+    } else {
+        CallError::new(ErrorCode::Unsupported, problem)
+    })
 }
 
 fn check_home(state: &State, group: &GroupId) -> Result<(), CallError> {
-    if state.group(group)?.settings.home == Home::Sink {
+    let found = state.group(group)?;
+    if found.settings.home == Home::Sink || found.letter_position.is_some() {
         return Ok(());
     }
 
     let message = format!(
-        "no database has dead letters of {group}: a service without one keeps them in Kafka if TENURE_DEAD_LETTER_TOPIC is set"
+        "no member of {group} serves dead letters: a service without a database needs TENURE_DEAD_LETTER_TOPIC, and 0.1.8 or later"
     );
     Err(CallError::new(ErrorCode::Unsupported, message))
 }

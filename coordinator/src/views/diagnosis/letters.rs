@@ -1,4 +1,4 @@
-//! The dead letters that a group keeps in its database, and their retries.
+//! The dead letters that a group keeps in its database or in a topic, and their retries.
 
 use tenure_core::state::PartitionState;
 use tenure_model::{Home, Partition};
@@ -60,20 +60,48 @@ impl Known<'_> {
     }
 
     pub(super) fn of_stored_letters(&self) -> Option<Diagnosis> {
-        let v1::StoredLetters { count, has_more, age_ms, .. } = self.stored_letters()?;
-        let letters = match (count, has_more) {
-            (0, _) => return None,
-            (1, false) => "1 dead letter waits".to_owned(),
-            (_, false) => format!("{count} dead letters wait"),
-            (_, true) => format!("more than {count} dead letters wait"),
+        let stored = self.stored_letters().filter(|stored| stored.count > 0)?;
+        let count = stored.count;
+        let letters = match (count, stored.has_more, stored.is_upper_bound) {
+            (1, _, true) => "at most 1 dead letter waits".to_owned(),
+            (_, _, true) => format!("at most {count} dead letters wait"),
+            (_, true, false) => format!("more than {count} dead letters wait"),
+            (1, false, false) => "1 dead letter waits".to_owned(),
+            (_, false, false) => format!("{count} dead letters wait"),
         };
 
+        let place = if stored.in_topic { "Kafka" } else { "the database" };
+        let expiry = stored.expires_in_ms.map(|ms| {
+            let minutes = ms / 60_000;
+            format!("; retention may remove the oldest in {} h {} min", minutes / 60, minutes % 60)
+        });
         Some(Diagnosis::new(
             Problem::LettersStored,
-            format!("{letters} in the database, counted {} ago", seconds(age_ms)),
             format!(
-                "{} shows the reasons; fix them and retry, or discard",
+                "{letters} in {place}, counted {} ago{}",
+                seconds(stored.age_ms),
+                expiry.unwrap_or_default()
+            ),
+            format!(
+                "{}{} shows the reasons; fix them and retry, or discard",
+                read_advice(stored),
                 self.query("letters list", None)
+            ),
+        ))
+    }
+
+    pub(super) fn of_removed_letters(&self) -> Option<Diagnosis> {
+        let stored = self.stored_letters().filter(|stored| stored.removed > 0)?;
+        let retry = self.command("letters retry", None, " --all --reason TEXT");
+        Some(Diagnosis::new(
+            Problem::LettersRemoved,
+            format!(
+                "Kafka has removed dead letters that were neither retried nor discarded, at most {}",
+                stored.removed
+            ),
+            format!(
+                "raise the retention of their topic; the members' logs name each letter's record; {}{retry}, or a discard, ends this report",
+                read_advice(stored)
             ),
         ))
     }
@@ -96,5 +124,13 @@ impl Known<'_> {
         });
         let first = members.next()?;
         first.filter(|_| members.all(|other| other == first))
+    }
+}
+
+const fn read_advice(stored: v1::StoredLetters) -> &'static str {
+    if stored.is_upper_bound {
+        "allow the service READ on the dead-letter topic; then "
+    } else {
+        ""
     }
 }

@@ -57,6 +57,7 @@ problems! {
     NoProgress = "no-progress",
     RolloutHalted = "rollout-halted",
     DeadLetters = "dead-letters",
+    LettersRemoved = "letters-removed",
     ErrorsAbsorbed = "errors-absorbed",
     CallbacksLost = "callbacks-lost",
     DeferralFlood = "deferral-flood",

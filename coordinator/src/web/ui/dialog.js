@@ -175,11 +175,12 @@ function operatorPreview(response, preview) {
  * @param {LetterChange} change
  * @returns {Child[]}
  */
-function letterPreview({ changed, left, skipped }) {
+function letterPreview({ changed, left, skipped, topic }) {
+  const skips = count(skipped, "skipped record");
   return [
     h("p", {}, `Affects ${count(changed, "letter")}.`),
     left > 0 && h("p", {}, `Leaves ${count(left, "letter")} that the group will read again.`),
-    skipped > 0 && h("p", {}, `Leaves ${count(skipped, "skipped record")}. Use the buttons in the row of each.`),
+    skipped > 0 && h("p", {}, topic ? `Includes ${skips}.` : `Leaves ${skips}. Use the buttons in the row of each.`),
   ];
 }
 

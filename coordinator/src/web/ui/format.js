@@ -66,7 +66,8 @@ export function behind(value) {
 
 /** @param {StoredLetters} stored */
 export function storedLetters(stored) {
-  return `${stored.has_more ? "more than " : ""}${number(stored.count)} stored`;
+  const lowerBound = stored.has_more ? "more than " : "";
+  return `${stored.is_upper_bound ? "at most " : lowerBound}${number(stored.count)} stored`;
 }
 
 /** @param {DeadLetters | undefined} letters */

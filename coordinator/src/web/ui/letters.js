@@ -53,6 +53,8 @@ export class Letters {
       "Dead letters",
       canOperate && button(view ? "Reload" : "Show letters", () => this.#list([])),
       stored && h("p", {}, `${capitalize(storedLetters(stored))}, counted ${duration(stored.age_ms)} ago.`),
+      stored?.expires_in_ms !== undefined &&
+        h("p", {}, `Retention may remove the oldest in ${duration(stored.expires_in_ms)}.`),
       !canOperate && h("p.note", {}, "Listing them requires the operator role."),
       this.#pending && h("p.muted", {}, "Loading…"),
       this.#error && h("p.error", { role: "alert" }, this.#error),
@@ -82,12 +84,14 @@ export class Letters {
 
     const title = count(page.total, "letter") + (reason ? ` with the reason “${reason.reason}”` : "");
     const listed = { reason_key: reason?.key, until_unix_ms: page.as_of_unix_ms };
+    /** @param {Letter} letter */
+    const rowActions = (letter) => this.#actions(letterName(letter), { ids: [letter.id] });
     const list = table(
       [
         { title: "Record", cell: (letter) => this.#link(view, letter) },
         { title: "Stored", optional: true, cell: (letter) => dateTime(letter.time_unix_ms) },
         { title: "Reason", cell: (letter) => reasonOf(letter, page) },
-        { title: "Actions", cell: (letter) => this.#actions(letterName(letter), { ids: [letter.id] }) },
+        ...(page.topic ? [] : [{ title: "Actions", cell: rowActions }]),
       ],
       page.letters,
     );
@@ -97,7 +101,11 @@ export class Letters {
       page.next_page_token && button("Next", () => this.#list([...tokens, page.next_page_token], reason)),
     ];
 
-    const heading = h("div.bar", {}, h("h3.letter-text", {}, title), this.#actions("the listed letters", listed));
+    const actions =
+      page.topic && reason
+        ? h("p.note", {}, "Letters in a topic are retried or discarded together, under “All reasons”.")
+        : this.#actions("the listed letters", listed);
+    const heading = h("div.bar", {}, h("h3.letter-text", {}, title), actions);
     return h("div.stack", { id: "letter-list" }, heading, list, h("div.pager", {}, pager));
   }
 

@@ -38,6 +38,8 @@ export interface StoredLetters {
   count: number;
   has_more: boolean;
   age_ms: number;
+  is_upper_bound: boolean;
+  expires_in_ms?: number;
 }
 
 export interface TopicInfo {
@@ -285,12 +287,14 @@ export interface LetterPage {
   records_withheld: boolean;
   reasons_withheld: boolean;
   as_of_unix_ms: number;
+  topic: string;
 }
 
 export interface LetterChange {
   changed: number;
   left: number;
   skipped: number;
+  topic: string;
 }
 
 export type LetterMethod = `Letters/${"Discard" | "Retry"}`;

@@ -48,6 +48,17 @@ impl Output {
         changed.unwrap().remove(0).unwrap();
     }
 
+    /// Removes the records of a partition before `offset`, as retention does.
+    pub fn trim(&self, partition: i32, offset: i64) {
+        let mut offsets = TopicPartitionList::new();
+        offsets.add_partition_offset(&self.topic, partition, Offset::Offset(offset)).unwrap();
+
+        let admin: AdminClient<_> = self.client.create().unwrap();
+        let trimmed =
+            kafka::block_on(admin.delete_records(&offsets, &AdminOptions::new())).unwrap();
+        trimmed.elements()[0].error().unwrap();
+    }
+
     /// Waits until the outbox is empty, and requires exactly these values, separated by spaces.
     #[track_caller]
     pub fn has(&self, pipeline: &Pipeline, expected: &str) {

@@ -37,6 +37,7 @@ fn check_safety(script: Script, facts: &Facts) {
         Twist::Static => 10_000,
         // A unit moves as a whole, and so waits for the longest call in it.
         Twist::CoPartitioned => 310_000,
+        Twist::Rejoin | Twist::Restore => 40_000,
         _ => 2_000,
     };
     // A halted member learns with its next heartbeat that the last settled one has left.
@@ -71,7 +72,7 @@ fn failing_and_hanging_releases_halt() {
 #[test]
 fn rejecting_and_deferring_releases_halt() {
     let runs = play(&[Release::Rejects, Release::Defers], 200, as_drawn);
-    at_most(200, "completed", &runs, |facts| !facts.is_late);
+    at_most(100, "completed", &runs, |facts| !facts.is_late);
     at_most(5, "late rollbacks", &runs, |facts| facts.is_remedy_late);
 }
 
@@ -88,7 +89,7 @@ fn without_noise_a_bad_release_stops_no_old_pod() {
 #[test]
 fn good_release_completes() {
     let runs = play(&[Release::Good], 800, as_drawn);
-    at_most(10, "late", &runs, |facts| facts.is_late);
+    at_most(5, "late", &runs, |facts| facts.is_late);
     at_most(0, "late after the override", &runs, |facts| facts.is_remedy_late);
 }
 
@@ -152,6 +153,105 @@ fn restart_of_the_only_old_pod_does_not_end_a_halt() {
         rollout.noise = Noise::Calm;
     });
     at_most(0, "completed", &runs, |facts| !facts.is_late);
+}
+
+#[test]
+fn release_that_awaits_a_misspelled_topic_stops_no_old_pod() {
+    let runs = play(&[Release::Misspells], 20, |script, _| script.twist = Twist::Nothing);
+    for (script, facts) in runs {
+        assert!(facts.is_late && !facts.is_remedy_late, "{script:?}\n{facts:?}");
+    }
+}
+
+/// The order of joins differs from the order of releases.
+mod joins {
+    use super::*;
+
+    /// Plays a calm rollout of three replicas, with the twist soon after its first pod has started.
+    fn disturbed(release: Release, twist: Twist) -> Vec<Run> {
+        play(&[release], 40, |script, rollout| {
+            *script = Script { twist, member_count: 3, victim: 0, ..*script };
+            *rollout = Rollout {
+                noise: Noise::Calm,
+                records_per_minute: 600,
+                event_ms: 195_000 + rollout.seed % 20_000,
+                keeps_letters: true,
+                undo_after_ms: None,
+                ..*rollout
+            };
+        })
+    }
+
+    #[test]
+    fn added_type_makes_no_letter_through_rejoins_restarts_and_a_second_rollout() {
+        for twist in [Twist::Rejoin, Twist::Restore, Twist::Restart, Twist::Autoscale] {
+            for (script, facts) in disturbed(Release::AddsType, twist) {
+                assert!(facts.kept_count == 0 && !facts.is_late, "{script:?}\n{facts:?}");
+            }
+        }
+        let runs = disturbed(Release::AddsType, Twist::Superseded);
+        at_most(0, "late", &runs, |facts| facts.is_late);
+    }
+
+    #[test]
+    fn bad_release_stays_new_when_it_rejoins_first() {
+        for twist in [Twist::Rejoin, Twist::Restore] {
+            for (script, facts) in disturbed(Release::Fails, twist) {
+                assert!(facts.rejoined_count > 0 && facts.is_late, "{script:?}\n{facts:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn restart_of_a_drained_standby_stops_nothing() {
+        let runs = play(&[Release::RemovesType], 20, |script, rollout| {
+            *script = Script { twist: Twist::Standby, member_count: 1, victim: 0, ..*script };
+            *rollout = Rollout { noise: Noise::Calm, records_per_minute: 600, ..*rollout };
+        });
+        for (script, facts) in runs {
+            assert!(facts.stalled_count + facts.kept_count == 0, "{script:?}\n{facts:?}");
+        }
+    }
+}
+
+/// All members run one release, and an autoscaler adds some.
+mod one_release {
+    use super::*;
+
+    fn scaled(noise: Noise, twist: Twist, records_per_minute: u64) -> Vec<Run> {
+        play(&[Release::Unchanged], 40, |script, rollout| {
+            *script = Script { twist, member_count: 3, share: 4, ..*script };
+            *rollout = Rollout { noise, records_per_minute, event_ms: 240_000, ..*rollout };
+        })
+    }
+
+    #[test]
+    fn nobody_is_drained_for_rejections_or_deferrals() {
+        use Noise::{Bursts, DeferredOutages, Import, NewTenant, Throttled};
+
+        for noise in [Import, NewTenant, Throttled, Bursts, DeferredOutages] {
+            // The lower rate is that of a rare job.
+            for (script, facts) in
+                [30, 1_200].map(|rate| scaled(noise, Twist::Autoscale, rate)).concat()
+            {
+                assert!(facts.verdict_count + facts.kept_count == 0, "{script:?}\n{facts:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn import_with_invalid_records_makes_no_replica_unready() {
+        for (script, facts) in scaled(Noise::Import, Twist::Autoscale, 600) {
+            assert!(!facts.has_halted, "{script:?}\n{facts:?}");
+        }
+    }
+
+    #[test]
+    fn limit_of_letters_in_a_row_holds_through_trials() {
+        for (script, facts) in scaled(Noise::Garbage, Twist::Nothing, 1_200) {
+            assert!(facts.streak_max <= 10 && facts.verdict_count == 0, "{script:?}\n{facts:?}");
+        }
+    }
 }
 
 /// Each of these scenarios depends on one or two of the gate's rules.
@@ -266,6 +366,12 @@ mod turns {
         let runs = play(&[Release::Fails, Release::Hangs], 200, taking_turns);
         at_most(50, "completed", &runs, |facts| !facts.is_late);
         at_most(5, "late rollbacks", &runs, |facts| facts.is_remedy_late);
+    }
+
+    #[test]
+    fn rejecting_and_deferring_releases_halt() {
+        let runs = play(&[Release::Rejects, Release::Defers], 200, taking_turns);
+        at_most(100, "completed", &runs, |facts| !facts.is_late);
     }
 
     #[test]

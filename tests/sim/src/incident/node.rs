@@ -114,6 +114,15 @@ impl Node {
         }
     }
 
+    /// Restores a current backup, which ends all memberships.
+    pub(super) fn restore(&mut self) {
+        let proposed_at = Timestamp(self.now_ms);
+        let index = Index(self.state.applied.0 + 1);
+        let first_epoch = self.state.next_first_epoch(proposed_at).expect("epochs are small");
+        self.state.restore(Context { index, time: self.leader.time(), proposed_at }, first_epoch);
+        self.elect();
+    }
+
     pub(super) fn open(&mut self) -> u64 {
         self.last_stream += 1;
         self.streams.insert(self.last_stream, VecDeque::new());

@@ -18,6 +18,7 @@ pub(super) struct Deployment {
     script: Script,
     /// By process number, also those that have ended.
     pub(super) replicas: Vec<Replica>,
+    pub(super) replica_count: usize,
     pods: Vec<Pod>,
     /// When the pod that is being created starts.
     start_at_ms: Option<u64>,
@@ -40,6 +41,7 @@ impl Deployment {
         Self {
             script,
             replicas: Vec::new(),
+            replica_count: script.member_count,
             pods: Vec::new(),
             start_at_ms: None,
             any_ready_ms: 0,
@@ -61,12 +63,12 @@ impl Deployment {
     }
 
     pub(super) fn roll(&mut self, release: u8, truth: &mut Truth, now_ms: u64) {
-        let Script { member_count, victim, .. } = self.script;
-        while self.replicas.len() < member_count {
+        let member_count = self.replica_count;
+        while self.replicas.len() < self.script.member_count {
             self.start(release, 0, truth);
         }
         if self.script.restarts_victim_at(now_ms) {
-            self.replicas[victim].stop();
+            self.replicas[self.script.victim].stop();
         }
         if self.restart_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some() {
             self.start(1, now_ms + MIN_READY_MS, truth);
@@ -85,6 +87,8 @@ impl Deployment {
         if let Some(oldest) = oldest.filter(|_| serving_count >= member_count + surplus) {
             truth.facts.old_stopped_count += usize::from(oldest.release == 1);
             self.replicas[oldest.number].stop();
+        } else if let Some(last) = self.pods.get(member_count + surplus) {
+            self.replicas[last.process.number].stop();
         } else if self.pods.len() < member_count + surplus
             && *self.start_at_ms.get_or_insert(now_ms + POD_START_MS) <= now_ms
         {
@@ -109,6 +113,7 @@ impl Deployment {
             truth.facts.ready_again_count += usize::from(pod.has_verdict && !is_failing);
             pod.has_verdict = is_failing && (pod.has_verdict || rollout.is_failing);
             pod.is_failing = is_failing;
+            truth.facts.has_halted |= is_failing;
 
             if !is_failing {
                 pod.probe_passed_ms = now_ms;
@@ -121,6 +126,12 @@ impl Deployment {
             self.any_ready_ms = now_ms;
         }
         truth.facts.all_unready_ms = truth.facts.all_unready_ms.max(now_ms - self.any_ready_ms);
+    }
+
+    /// Starts a pod of another Deployment, which this one neither counts nor stops.
+    pub(super) fn start_beside(&mut self, release: u8, truth: &mut Truth) {
+        self.start(release, 0, truth);
+        self.pods.pop();
     }
 
     fn start(&mut self, release: u8, available_at_ms: u64, truth: &mut Truth) {

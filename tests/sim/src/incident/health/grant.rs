@@ -350,6 +350,7 @@ impl Grant {
         let end = match attempt {
             Attempt::Failed => HandlerEnd::Failed { error, record: None },
             Attempt::Rejected if streak >= STREAK_MAX => {
+                let error = format!("stopped after {streak} dead letters in a row");
                 HandlerEnd::Failed { error, record: Some(offset(at)) }
             }
             Attempt::DatabaseError => {

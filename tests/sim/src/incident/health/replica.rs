@@ -11,7 +11,7 @@ use tenure_sdk::session::machine::{Act, Input, Machine, Output, Settings};
 use tenure_sdk::source::TopicInfo;
 
 use super::grant::{Grant, Shared};
-use super::rollout::DEADLINE_MS;
+use super::rollout::{DEADLINE_MS, Release};
 use super::script::{Process, Script, Twist};
 use super::truth::Truth;
 use crate::incident::node::Node;
@@ -36,13 +36,18 @@ pub(super) struct Replica {
 
 impl Replica {
     pub(super) fn new(script: Script, process: Process) -> Self {
-        let topics = Vec::from_iter((1..=script.topic_count()).map(|number| TopicInfo {
+        let mut topics = Vec::from_iter((1..=script.topic_count()).map(|number| TopicInfo {
             topic: format!("t{number}").parse().expect("a name"),
             topic_id: TopicId::from_bits(number),
             partition_count: script.partition_count(),
             racks: ReplicaRacks::default(),
         }));
-        let settings = settings(script, process, &topics);
+        let mut settings = settings(script, process, &topics);
+        let release = script.rollout.map(|rollout| rollout.release);
+        if release == Some(Release::Misspells) && process.release > 1 {
+            settings.topics = vec!["typo".parse().expect("a name")];
+            topics.clear();
+        }
 
         Self {
             name: settings.member.clone(),

@@ -29,6 +29,10 @@ pub enum Release {
     RemovesType,
     /// It has lost its validation, and fails at the records that release 1 rejects.
     FailsAtInvalid,
+    /// It subscribes only to a topic that does not exist.
+    Misspells,
+    /// There is no release 2.
+    Unchanged,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +57,14 @@ pub enum Noise {
     LongCalls,
     /// As `Tenant`, from some point of the rollout on.
     NewTenant,
+    /// As `Outages`, and the handlers defer.
+    DeferredOutages,
+    /// For a minute, 40% of the records of one partition are invalid.
+    Import,
+    /// From some point on, half of the attempts in one partition are deferred, whatever their record.
+    Throttled,
+    /// From some point on, all records of one partition are invalid.
+    Garbage,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +91,12 @@ impl Release {
     pub(super) const fn is_bad(self) -> bool {
         matches!(
             self,
-            Self::Fails | Self::Hangs | Self::Rejects | Self::Defers | Self::FailsAtInvalid
+            Self::Fails
+                | Self::Hangs
+                | Self::Rejects
+                | Self::Defers
+                | Self::FailsAtInvalid
+                | Self::Misspells
         )
     }
 
@@ -101,7 +118,8 @@ impl Script {
             Tenant, WarmUp,
         };
         use Twist::{
-            Batches, Capped, CoPartitioned, CutOff, Election, MemberOf016, Nothing, Pin, Static,
+            Autoscale, Batches, Capped, CoPartitioned, CutOff, Election, MemberOf016, Nothing, Pin,
+            Rejoin, Restart, Restore, Static, Superseded,
         };
 
         let mut rng = Rng::new(seed.wrapping_mul(37).wrapping_add(release as u64));
@@ -146,13 +164,18 @@ impl Script {
             seed: rng.draw(),
         };
         let drawn = Self::draw(Kind::Generated, rng.draw());
-        Self {
-            twist,
-            member_count,
-            victim: rng.position(member_count),
-            rollout: Some(rollout),
-            ..drawn
+        let victim = rng.position(member_count);
+        let mut script = Self { twist, member_count, victim, rollout: Some(rollout), ..drawn };
+
+        if matches!(twist, Nothing | Election) && rng.chance(60) {
+            script.twist = rng.choose(&[Rejoin, Restore, Autoscale, Superseded, Restart]);
+            script.member_count = member_count.max(1 + usize::from(script.twist == Restart));
         }
+        if twist != Capped && rng.chance(20) {
+            let noise = rng.choose(&[Noise::DeferredOutages, Noise::Import, Noise::Throttled]);
+            script.rollout = Some(Rollout { noise, ..rollout });
+        }
+        script
     }
 }
 
@@ -161,6 +184,7 @@ impl Rollout {
     pub(super) const fn types(&self, release: u8) -> &'static str {
         match (self.release, release) {
             (Release::AddsType, 2) | (Release::RenamesType | Release::RemovesType, 1) => "or",
+            (Release::AddsType, 3) => "ort",
             (Release::RenamesType, _) => "os",
             _ => "o",
         }
@@ -223,6 +247,8 @@ impl Rollout {
 
         let index = record.partition.index.get();
         let is_after_event = record.arrival_ms >= self.event_ms;
+        let is_victim = is_after_event && u64::from(index) == self.seed % 3;
+        let is_imported = is_victim && record.arrival_ms < self.event_ms + 60_000;
         let is_early = now_ms < record.arrival_ms + 3_000 + 22 * record.noise_lot;
         match self.noise {
             Noise::Flaky if record.is_rare && rng.chance(60) => Attempt::Failed,
@@ -236,6 +262,10 @@ impl Rollout {
             Noise::Bursts if self.is_in_window(now_ms) && record.noise_lot < 500 => {
                 Attempt::Rejected
             }
+            Noise::DeferredOutages if self.is_in_window(now_ms) => Attempt::Deferred,
+            Noise::Import if is_imported && record.noise_lot < 400 => Attempt::Rejected,
+            Noise::Throttled if is_victim && rng.chance(50) => Attempt::Deferred,
+            Noise::Garbage if is_victim => Attempt::Rejected,
             _ if record.noise_lot < self.invalid => Attempt::Rejected,
             _ => Attempt::Handled,
         }

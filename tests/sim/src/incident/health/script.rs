@@ -104,6 +104,18 @@ pub enum Twist {
     CutOff,
     /// The victim stops at the first verdict, and a pod of its release replaces it.
     RestartAtVerdict,
+    /// The same at some point of the rollout.
+    Restart,
+    /// No process reaches the coordinator for 20 s, and they rejoin in any order.
+    Rejoin,
+    /// The cluster is restored from a backup, with the same effect.
+    Restore,
+    /// An autoscaler adds three replicas, and removes them after four minutes.
+    Autoscale,
+    /// Release 3 is deployed before release 2 has replaced the first.
+    Superseded,
+    /// Release 2 starts beside release 1, which is then drained as a standby, and restarts.
+    Standby,
 }
 
 /// One incident.

@@ -49,6 +49,12 @@ pub struct Facts {
     pub kept_count: usize,
     /// The longest time for which all pods halted the rollout.
     pub all_unready_ms: u64,
+    /// The most consecutive dead letters of one partition, under all its owners.
+    pub streak_max: usize,
+    /// Whether any pod has halted the rollout.
+    pub has_halted: bool,
+    /// The members at the end that are not the first of their process.
+    pub rejoined_count: usize,
     /// The diagnosis of the group, every five seconds.
     pub diagnoses: Vec<v1::Diagnosis>,
 }
@@ -65,6 +71,7 @@ pub(super) struct Log {
     /// The processes that have failed at the next record.
     failed: BTreeSet<Process>,
     unowned_ms: u64,
+    streak: usize,
 }
 
 pub(super) struct Truth {
@@ -126,6 +133,12 @@ impl Truth {
         }
     }
 
+    /// A process that rejoins appends a number to its first name.
+    fn process(&self, member: &MemberId) -> Process {
+        let first = member.as_str().split('.').next().expect("a name is not empty");
+        self.started[&MemberId::new(first).expect("a name")]
+    }
+
     pub(super) fn log(&mut self, partition: Partition) -> &mut Log {
         self.logs.get_mut(&partition).expect("members report only these partitions")
     }
@@ -177,13 +190,15 @@ impl Truth {
         let log = self.log(partition);
         log.committed += 1;
         log.failed.clear();
+        log.streak = if attempt == Attempt::Rejected { log.streak + 1 } else { 0 };
+        self.facts.streak_max = self.logs[&partition].streak.max(self.facts.streak_max);
     }
 
     /// Whether the manual promises that `process` does not skip a record of a generated rollout.
     fn is_wanted(&self, process: Process, record: Record) -> bool {
         let Some(rollout) = self.script.rollout else { return false };
         let is_protected = match (rollout.release, record.kind) {
-            (Release::AddsType, 'r') | (Release::RenamesType, 's') => true,
+            (Release::AddsType, 'r' | 't') | (Release::RenamesType, 's') => true,
             (Release::RenamesType, 'r') => rollout.keeps_letters,
             _ => false,
         };
@@ -207,7 +222,7 @@ impl Truth {
             self.facts.unowned_ms = self.facts.unowned_ms.max(log.unowned_ms);
         }
         for (name, member) in &group.members {
-            if self.script.is_guilty(self.started[name]) {
+            if self.script.is_guilty(self.process(name)) {
                 self.facts.guilty_share_max = self.facts.guilty_share_max.max(member.owned.len());
             }
             if member.verdict().is_some() && member.owned.is_empty() {
@@ -223,7 +238,7 @@ impl Truth {
             let is_verdict = matches!(past.finding, Finding::Drained(_));
             self.facts.verdict_count += usize::from(is_verdict);
             self.facts.blames_innocent |=
-                is_verdict && !self.script.is_guilty(self.started[&past.member]);
+                is_verdict && !self.script.is_guilty(self.process(&past.member));
             self.facts.findings.push((
                 past.at.time.0.saturating_sub(BEGIN_MS),
                 past.member.clone(),
@@ -234,6 +249,8 @@ impl Truth {
         let waiting = self.logs.values().filter_map(|log| log.records.get(log.committed));
         self.facts.stalled_count =
             waiting.filter(|next| self.now_ms - next.arrival_ms >= 30_000).count();
+        self.facts.rejoined_count =
+            group.members.keys().filter(|name| !self.started.contains_key(*name)).count();
         self.facts.shares = group.members.values().map(|member| member.owned.len()).collect();
         self.facts
     }

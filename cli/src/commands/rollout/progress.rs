@@ -16,7 +16,7 @@ const QUIET_MIN: Duration = Duration::from_secs(120);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Good,
-    /// Nothing is known against the release, but there was too little evidence.
+    /// Nothing is known against the release, but the group had too little traffic.
     Unjudged,
     Undecided,
     Bad,
@@ -27,6 +27,8 @@ pub(super) struct Progress {
     /// The members of the release, including those that have left.
     watched: BTreeSet<String>,
     halted_since: Option<Duration>,
+    /// The recent records of the other members, or those of the last ones to leave.
+    other_record_count: u64,
 }
 
 impl Outcome {
@@ -42,7 +44,7 @@ impl Outcome {
 
 impl Progress {
     pub(super) const fn new(label: Option<v1::Label>) -> Self {
-        Self { label, watched: BTreeSet::new(), halted_since: None }
+        Self { label, watched: BTreeSet::new(), halted_since: None, other_record_count: 0 }
     }
 
     /// Returns the outcome so far, and its cause. `now` is the Unix time.
@@ -61,6 +63,11 @@ impl Progress {
 
         let joined = Vec::from_iter(members.iter().filter(|member| self.is_of_release(member)));
         self.watched.extend(joined.iter().map(|member| member.member.clone()));
+        let others = members.iter().filter(|member| !self.watched.contains(&member.member));
+        let counts = others.filter_map(|member| Some(member.rollout.as_ref()?.records));
+        self.other_record_count =
+            counts.reduce(u64::saturating_add).unwrap_or(self.other_record_count);
+
         let watched = members.iter().filter(|member| self.watched.contains(&member.member));
         let last_join_ms = watched.clone().map(|member| member.joined_at_unix_ms).max();
         let is_young = last_join_ms.is_some_and(|ms| now < Duration::from_millis(ms) + QUIET_MIN);
@@ -88,7 +95,8 @@ impl Progress {
 
     fn without_verdict(&self, watched: &[&v1::MemberRollout], is_young: bool) -> (Outcome, String) {
         let members = count(watched.len(), "member");
-        let records = count(watched.iter().map(|one| one.records).sum::<u64>(), "record");
+        let record_count: u64 = watched.iter().map(|one| one.records).sum();
+        let records = count(record_count, "record");
 
         if self.watched.is_empty() && self.label.is_none() {
             (Outcome::Unjudged, "no member is new; --label waits for those of a release".to_owned())
@@ -108,9 +116,19 @@ impl Progress {
                 "a member of the release has not yet run for two minutes without a concern"
                     .to_owned(),
             )
-        } else if watched.iter().any(|one| one.has_enough_records) {
+        } else if self.other_record_count > 0 && record_count == 0 {
+            let others = count(self.other_record_count, "record");
+            let cause = format!(
+                "the release has had no record, while the other members had {others}; see `tenure why`"
+            );
+            (Outcome::Undecided, cause)
+        } else if watched.iter().any(|one| one.has_enough_records)
+            || (self.other_record_count > 0 && !is_young)
+        {
             // A member of a bad release is settled too, once an operator has accepted it.
             (Outcome::Good, format!("nothing halts the release: {members} had {records}"))
+        } else if self.other_record_count > 0 {
+            (Outcome::Undecided, format!("the release has just started: {members} had {records}"))
         } else {
             let outcome = if is_young { Outcome::Undecided } else { Outcome::Unjudged };
             (outcome, format!("too little traffic to judge: {members} had {records}"))
@@ -137,6 +155,7 @@ mod tests {
             is_suspect: words.contains("suspect"),
             halt: if words.contains("halts") { "evidence" } else { "" }.to_owned(),
             has_enough_records: words.contains("busy"),
+            records: words.contains("some").into(),
             ..v1::MemberRollout::default()
         };
         v1::MemberInfo {
@@ -171,5 +190,14 @@ mod tests {
             }
             assert_eq!(outcome, Some(expected), "{states}");
         }
+    }
+
+    #[test]
+    fn release_without_records_is_undecided_if_the_old_members_had_some() {
+        let mut progress = Progress::new(None);
+        progress.judge(&[member("old", "some"), member("new", "new")], Duration::ZERO);
+
+        assert_eq!(progress.judge(&[member("new", "quiet")], QUIET_MIN).0, Undecided);
+        assert_eq!(progress.judge(&[member("new", "some")], QUIET_MIN).0, Good);
     }
 }

@@ -135,11 +135,16 @@ impl<X: Send + 'static> Routes<X> {
         selection::describe(self.conditions().filter(|(_, all)| !all.is_empty()))
     }
 
-    /// The types that this service declares for `topic`.
+    /// The types of `topic` on which this service decides itself.
     pub(crate) fn types_of(&self, topic: &TopicName) -> Selection {
         let positions = select(&self.selectors, &self.outputs, topic).into_iter();
-        let each = positions.map(|at| self.handlers[at].conditions().to_vec());
-        Selection(each.filter(|all| !all.is_empty()).collect())
+        let mut each = Vec::from_iter(positions.map(|at| self.handlers[at].conditions().to_vec()));
+
+        // Beside handlers with conditions, one without gets the unknown types. Alone, it is meant for every record.
+        if each.iter().any(|all| !all.is_empty()) {
+            each.retain(|all| !all.is_empty());
+        }
+        Selection(each)
     }
 
     fn conditions(&self) -> impl Iterator<Item = (&str, &[Condition])> {

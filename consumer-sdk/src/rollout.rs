@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tenure_model::Epoch;
 use tenure_proto::v1;
 pub use tenure_proto::v1::AwaitedType;
 
@@ -17,6 +18,7 @@ pub struct Rollout {
     pub is_failing: bool,
     /// Why the rollout should halt at this member, with the next step.
     pub halt: Option<String>,
+    pub(crate) sampled_epoch: Option<u64>,
 }
 
 /// See `EventTypes` in `membership.proto`.
@@ -46,6 +48,12 @@ impl Rollout {
     #[must_use]
     pub const fn is_announced(&self) -> bool {
         self.is_announced
+    }
+
+    /// Whether a rejection or a deferral under this grant should count as a failure, so that its record gets a trial.
+    #[must_use]
+    pub fn samples(&self, epoch: Epoch) -> bool {
+        self.sampled_epoch == Some(epoch.get())
     }
 
     /// Returns whether the coordinator needs an acknowledgement.

@@ -42,7 +42,11 @@ pub(crate) fn finding_text(
     let subject = |trial| subject_of(state, group, trial);
     match finding {
         Finding::TrialStarted(trial) => {
-            let fault = if trial.record.is_some() { "keeps failing" } else { "is slow" };
+            let fault = match trial.record {
+                Some(_) if trial.is_rejection => "is rejected or deferred",
+                Some(_) => "keeps failing",
+                None => "is slow",
+            };
             format!("{} {fault} on {member}, and is tried on {}", subject(trial), trial.witness)
         }
         Finding::TrialEnded(trial, outcome) => {
@@ -70,6 +74,10 @@ pub(crate) fn verdict_text(
 ) -> String {
     let subject = subject_of(state, group, &verdict.evidence);
     match verdict.symptom {
+        None if verdict.evidence.is_rejection => format!(
+            "it rejected or deferred records that {} then handled, most recently {subject}",
+            verdict.evidence.witness
+        ),
         None => outcome_text(&verdict.evidence, Outcome::Succeeded, &subject, member),
         Some(Symptom::Hang) => format!("its calls hung, for example on {subject}"),
         Some(Symptom::Setbacks { count, record_count }) => format!(

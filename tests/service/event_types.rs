@@ -190,8 +190,9 @@ fn partition_at_the_limit_of_letters_in_a_row_moves_to_the_release_that_adds_the
 #[test]
 fn old_member_that_restarts_during_the_rollout_hands_the_added_type_over() {
     let Some(group) = Group::new() else { return };
-    let _old = group.start::<Tx>("old", OLD, Fallback::Absent);
+    let old = group.start::<Tx>("old", OLD, Fallback::Absent);
     let _new = group.start::<Tx>("new", NEW, Fallback::Absent);
+    old.stop();
     let _restarted = group.start::<Tx>("restarted", OLD, Fallback::Absent);
     group.move_to("restarted");
 
@@ -205,9 +206,8 @@ fn old_member_that_restarts_during_the_rollout_hands_the_added_type_over() {
 fn rollback_makes_letters_of_the_added_type_beyond_the_limit_in_a_row() {
     let Some(group) = Group::new() else { return };
     group.start::<Tx>("old", OLD, Fallback::Skips).stop();
-    let _new = group.start::<Tx>("new", NEW, Fallback::Absent);
+    group.start::<Tx>("new", NEW, Fallback::Absent).stop();
     let _restored = group.start::<Tx>("restored", OLD, Fallback::Skips);
-    group.move_to("restored");
 
     group.send(&[&["refund"; 12][..], &["note", "order"]].concat());
 
@@ -232,6 +232,30 @@ fn handler_that_is_removed_in_its_first_week_stops_a_service_without_letters_unt
 
     group.pipeline.operate("rebalance @ --forget-types");
     group.handles(&[0, 2]);
+}
+
+#[test]
+fn only_handler_of_a_topic_keeps_its_skips_after_a_rollback() {
+    async fn only_orders(event: Message<Event>, tx: &mut NoTx, handled: Handled) -> Result<()> {
+        if event.number == 0 { Err(skip()) } else { note(event, tx, handled).await }
+    }
+
+    let Some(group) = Group::new() else { return };
+    let start_old = || {
+        let service = group.pipeline.service::<NoTx>(&[]).with_state(Arc::clone(&group.handled));
+        let service = service.on(Topic::json(&group.pipeline.name), only_orders);
+        let status = service.status();
+        let running = start(service);
+        eventually(|| status.is_ready(), |is_ready| *is_ready);
+        running
+    };
+    start_old().stop();
+    group.start::<NoTx>("new", OLD, Fallback::Absent).stop();
+    let _restored = start_old();
+
+    group.send(&["order", "order"]);
+
+    group.handles(&[1]);
 }
 
 #[test]

@@ -165,7 +165,12 @@ fn new_type_behind_the_record_on_trial_returns_to_the_member_that_selects_it() {
 fn new_type_waits_while_the_member_that_selects_it_is_drained() {
     let Some(rollout) = Rollout::start(6) else { return };
     rollout.send(0, "order", 1, "");
-    rollout.send(1, "order", 2, "");
+    rollout.pipeline.db.reaches(BILLS, "1");
+    settle(&rollout.pipeline.cluster, &rollout.pipeline.name, 2);
+
+    // A verdict needs a second failure after the first trial.
+    let value = r#"{"type": "order", "cents": 2, "old": ""}"#;
+    rollout.pipeline.produce(partitions_of(&rollout.pipeline, "new")[0], &[value]);
     rollout.pipeline.why_shows("is drained");
     settle(&rollout.pipeline.cluster, &rollout.pipeline.name, 1);
 
@@ -191,6 +196,71 @@ fn younger_member_may_skip_the_record_at_which_an_older_one_fails() {
     let _fixed = start(service().on(pipeline.name.as_str(), old));
 
     pipeline.db.reaches(BILLS, "2");
+}
+
+#[test]
+fn younger_witness_adds_no_letter_to_a_streak() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let service = || pipeline.service::<Tx>(&[]).with_state(Arc::<Release>::default());
+    let _stopped = start(service().on(pipeline.name.as_str(), old));
+    pipeline.produce(0, &[r#"{"cents": 1, "old": "reject"}"#; 30]);
+    pipeline.why_shows("10 dead letters in a row");
+
+    let _witness = start(service().on(pipeline.name.as_str(), old));
+
+    pipeline.why_shows("the record is the likely cause");
+    assert_eq!(pipeline.db.sql("SELECT count(*) FROM tenure_dead_letter"), "10");
+}
+
+#[test]
+fn sampled_rejection_stands_if_the_witness_rejects_too() {
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    let start_member = |name| {
+        let service = pipeline.service::<Tx>(&[("TENURE_CLIENT_NAME", name)]);
+        start(service.with_state(Arc::<Release>::default()).on(pipeline.name.as_str(), old))
+    };
+    let valid = r#"{"cents": 1, "old": ""}"#;
+    let invalid = r#"{"cents": 2, "old": "reject"}"#;
+    let history = || String::from_utf8(pipeline.tenure("history @ --output json").stdout).unwrap();
+
+    let _settled = start_member("old");
+    (0..2).for_each(|index| pipeline.produce(index, &[valid; 50]));
+    pipeline.db.reaches("SELECT count(*) FROM bills", "100");
+    let _new = start_member("new");
+    settle(&pipeline.cluster, &pipeline.name, 2);
+
+    let partition = partitions_of(&pipeline, "new")[0];
+    let sent_count = AtomicUsize::new(0);
+    let import = || {
+        pipeline.produce(partition, &[invalid, valid]);
+        sent_count.fetch_add(1, Ordering::SeqCst);
+        std::thread::sleep(Duration::from_millis(500));
+        history()
+    };
+    eventually(import, |shown| shown.contains("would reject offset"));
+
+    let sent_count = sent_count.into_inner();
+    pipeline.db.reaches("SELECT count(*) FROM tenure_dead_letter", &sent_count.to_string());
+    pipeline.db.reaches("SELECT count(*) FROM bills", &(100 + sent_count).to_string());
+    assert!(!history().contains("is drained"));
+}
+
+#[test]
+fn release_that_awaits_a_misspelled_topic_halts_until_it_is_accepted() {
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    let service = || pipeline.service::<Tx>(&[]).with_state(Arc::<Release>::default());
+    let _old = start(service().on(pipeline.name.as_str(), old));
+    settle(&pipeline.cluster, &pipeline.name, 1);
+
+    let typo = format!("{}-typo", pipeline.name);
+    let _new = start(service().wait_for_servers().on(typo.as_str(), old));
+
+    let rollout = || String::from_utf8(pipeline.tenure("rollout @ --wait 1s").stdout).unwrap();
+    let cause = format!("waits for topic {typo}, which no settled member waits for");
+    eventually(rollout, |shown| shown.contains(&cause));
+
+    pipeline.operate("rebalance @ --accept-release");
+    eventually(rollout, |shown| shown.contains("no member is new"));
 }
 
 #[test]

@@ -122,9 +122,12 @@ fn new_type_of_record_returns_its_partition_to_the_drained_member() {
 
 #[test]
 fn new_type_behind_each_trial_does_not_delay_the_verdict() {
+    // The history may have dropped the first verdict.
+    let is_second =
+        |found: &Finding| matches!(found, Finding::Drained(verdict) if verdict.count == 2);
     busy(Kind::MixedTypes, Twist::Nothing, 240, |facts| {
         is_drained_within(facts, 45)
-            && facts.verdict_count == 2
+            && facts.findings.iter().any(|(.., found)| is_second(found))
             && !has_outcome(facts, Outcome::Recovered)
             && facts.old_stopped_count == 0
             && has_outcome(facts, Outcome::Ignored)

@@ -277,7 +277,7 @@ mod rules {
     }
 
     #[test]
-    fn peers_excuse_a_burst() {
+    fn burst_of_rejections_drains_nobody() {
         let runs = play(&[Release::Good], 40, |script, rollout| {
             *script = Script { twist: Twist::Nothing, member_count: 2, share: 3, ..*script };
             // With this phase, the first burst comes 20 s after the deployment, so the past has none.
@@ -316,7 +316,7 @@ mod rules {
     }
 
     #[test]
-    fn fix_that_rejects_is_accepted() {
+    fn fix_that_rejects_completes() {
         let runs = plain(Release::FixesByRejecting, Noise::Calm, 3, 600);
         at_most(5, "late", &runs, |facts| facts.is_late);
     }

@@ -24,6 +24,7 @@ pub(crate) fn write_delivery(delivery: &Delivery, out: &mut Writer) {
     let grant = delivery.grant();
     out.count(delivery.attempt() as usize);
     out.flag(delivery.is_trial());
+    out.flag(delivery.is_sampled());
     out.text(grant.resource.as_str());
     out.long(grant.epoch.get().cast_signed());
     out.optional_text(grant.token.current().as_deref());

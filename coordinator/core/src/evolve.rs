@@ -59,9 +59,8 @@ impl State {
             }
             Event::MemberJoined(joined) => self.add_member(joined),
             Event::MemberUpdated(joined) => self.update_member(joined),
-            Event::MemberLeft { group, member, .. } | Event::MemberExpired { group, member } => {
-                self.remove_member(group, member);
-            }
+            Event::MemberLeft { group, member, .. } => self.remove_member(group, member, false),
+            Event::MemberExpired { group, member } => self.remove_member(group, member, true),
             Event::LossRecorded { group, member, loss } => self.change_group(group, |group, _| {
                 group.losses.insert(member.clone(), loss.clone());
                 Ok(())
@@ -482,9 +481,14 @@ impl State {
             standing: joined.selection.as_deref().map(|text| Standing::new(text, is_new())),
             drain_ms: joined.drain_ms,
             selection_id: None,
+            inherited_epoch: None,
         };
+        let resumes = !self.old_joins_are_starts();
         self.change_group(&joined.group, |group, timing| {
             let before = group.retention();
+            if resumes {
+                group.resume(&mut member, joined, timing.now);
+            }
             member.label_set = group.label_set(&member.labels, member.assignment_version);
             group.members.insert(joined.member.clone(), member);
             for selector in joined.selectors() {
@@ -498,8 +502,9 @@ impl State {
 
     fn declare_types(&mut self, joined: &MemberJoined) {
         let Some(text) = &joined.declared_types else { return };
+        let is_old_rule = self.old_joins_are_starts();
         self.change_group(&joined.group, |group, timing| {
-            group.declare_types(&joined.member, text, timing.now);
+            group.declare_types(joined, text, is_old_rule, timing.now);
             Ok(())
         });
     }
@@ -526,8 +531,12 @@ impl State {
         self.declare_types(joined);
     }
 
-    fn remove_member(&mut self, group: &GroupId, member: &MemberId) {
+    fn remove_member(&mut self, group: &GroupId, member: &MemberId, is_lost: bool) {
+        let may_resume = !self.old_joins_are_starts();
         self.change_group(group, |group, timing| {
+            if may_resume {
+                group.note_departure(member, is_lost, timing.now);
+            }
             group.note_last_selection(member);
             group.end_acceptance_with(member);
             let before = group.members.remove(member).and_then(|record| record.deadline(member));
@@ -537,6 +546,7 @@ impl State {
                 && let Some(oldest) = group.tombstones.pop_front()
             {
                 group.losses.remove(&oldest);
+                group.departures.remove(&oldest);
             }
             group.tombstones.push_back(member.clone());
             Ok(())

@@ -14,6 +14,7 @@ pub mod bisection;
 pub mod command;
 pub mod continuity;
 pub mod deadline;
+pub mod departure;
 pub mod event;
 pub mod event_types;
 pub mod fault;

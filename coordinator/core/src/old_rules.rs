@@ -175,6 +175,11 @@ impl State {
         !self.follows(Rule::Bisection)
     }
 
+    /// Whether each join counts as the start of a process, and the oldest selection is evicted even if it runs.
+    pub(crate) fn old_joins_are_starts(&self) -> bool {
+        !self.follows(Rule::Departures)
+    }
+
     /// A silent owner extends a trial by its whole duration.
     pub(crate) fn old_wait_for_silent_owner_ms(&self, bisection: &Bisection) -> Option<u64> {
         (!self.follows(Rule::Rejoins)).then_some(bisection.trial_ms)

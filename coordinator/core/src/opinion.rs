@@ -47,6 +47,9 @@ pub struct Loan {
     /// The record at which the lender fails. An older member commits it only if its handler succeeds.
     pub record: Option<NextOffset>,
     pub stage: Stage,
+    /// As [`Trial::is_rejection`], for `record`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rejection: bool,
 }
 
 /// Where a lent partition belongs.
@@ -64,6 +67,9 @@ pub struct Trial {
     /// `None` in a trial of speed.
     pub record: Option<NextOffset>,
     pub witness: MemberId,
+    /// The lender would reject or defer the record, so only a success commits it on any witness. From feature level 8.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rejection: bool,
 }
 
 /// What happened to a lent partition at another owner.
@@ -110,7 +116,7 @@ pub struct Verdict {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Symptom {
     Hang,
-    /// It has rejected or deferred `count` of `record_count` records.
+    /// It has rejected or deferred `count` of `record_count` records. Only a leader of 0.1.7 finds this.
     Setbacks {
         count: u64,
         record_count: u64,
@@ -127,7 +133,7 @@ pub enum Finding {
     Cleared,
     /// The member is no longer new. This and the following are from feature level 7.
     Settled,
-    /// The member's release is a fix.
+    /// The member's release is a fix. Only a leader of 0.1.7 finds this.
     Accepted,
     /// The running moves stop waiting for the member's calls.
     Hung,
@@ -172,7 +178,8 @@ impl Loan {
     #[must_use]
     pub fn trial(&self, partition: Partition) -> Option<Trial> {
         let Stage::OnTrial { witness } = &self.stage else { return None };
-        Some(Trial { partition, record: self.record, witness: witness.clone() })
+        let Self { record, is_rejection, .. } = *self;
+        Some(Trial { partition, record, witness: witness.clone(), is_rejection })
     }
 }
 
@@ -183,8 +190,11 @@ impl Standing {
 
     /// Notes that a partition may go elsewhere, unless it is on trial.
     fn lend(&mut self, partition: Partition) {
-        let loan =
-            self.loans.entry(partition).or_insert(Loan { record: None, stage: Stage::Moved });
+        let loan = self.loans.entry(partition).or_insert(Loan {
+            record: None,
+            stage: Stage::Moved,
+            is_rejection: false,
+        });
         if loan.stage == Stage::Returned {
             loan.stage = Stage::Moved;
         }
@@ -283,10 +293,13 @@ impl Group {
         let standing = Arc::make_mut(standing);
 
         match finding {
-            Finding::TrialStarted(Trial { partition, record, witness }) => {
+            Finding::TrialStarted(Trial { partition, record, witness, is_rejection }) => {
                 unit.into_iter().flatten().for_each(|part| standing.lend(part));
                 let stage = Stage::OnTrial { witness: witness.clone() };
-                standing.loans.insert(*partition, Loan { record: *record, stage });
+                standing.loans.insert(
+                    *partition,
+                    Loan { record: *record, stage, is_rejection: *is_rejection },
+                );
             }
             Finding::TrialEnded(Trial { partition, .. }, outcome) => {
                 let Some(loan) = standing.loans.get_mut(partition) else { return };
@@ -319,7 +332,7 @@ impl Group {
         let Some((earlier, later)) = earlier.zip(later) else { return };
 
         for (partition, loan) in &earlier.loans {
-            let inherited = Loan { record: loan.record, stage: Stage::Moved };
+            let inherited = Loan { stage: Stage::Moved, ..loan.clone() };
             Arc::make_mut(later).loans.insert(*partition, inherited);
         }
     }

@@ -3,8 +3,9 @@
 //! | Event                                                    | Result                                          |
 //! |----------------------------------------------------------|-------------------------------------------------|
 //! | a member joins a settled one, outside of an acceptance   | it is new                                       |
+//! | a process rejoins                                        | it is what it was; see [`crate::departure`]     |
 //! | the Raft leader finds it settled                         | it is settled                                   |
-//! | the Raft leader or an operator accepts the release       | all new members are settled, without a verdict  |
+//! | an operator accepts the release                          | all new members are settled, without a verdict  |
 
 use std::sync::Arc;
 
@@ -50,10 +51,16 @@ impl Member {
         self.standing.as_ref().is_some_and(|standing| standing.is_new)
     }
 
-    /// Whether it joined in a later entry. It may then run a later release.
+    /// The epoch of its process's first membership.
+    #[must_use]
+    pub fn first_epoch(&self) -> MemberEpoch {
+        self.inherited_epoch.unwrap_or(self.epoch)
+    }
+
+    /// Whether its process started later. It may then run a later release.
     #[must_use]
     pub fn is_younger_than(&self, other: &Self) -> bool {
-        self.epoch > other.epoch
+        self.first_epoch() > other.first_epoch()
     }
 
     /// A member that takes no part in second opinions is neither new nor settled.
@@ -86,18 +93,22 @@ impl Group {
             standing.is_new = false;
             standing.verdict = None;
         }
+        for departure in self.departures.values_mut().filter(|departure| !departure.is_settled) {
+            departure.is_settled = true;
+            departure.verdict = None;
+        }
     }
 
     /// Ends an acceptance whose last member is about to be removed, so that a release after its rollback is judged.
     pub(crate) fn end_acceptance_with(&mut self, name: &MemberId) {
         self.acceptance.take_if(|acceptance| {
             let accepted =
-                self.members.iter().filter(|(_, one)| one.epoch > acceptance.last_settled);
+                self.members.iter().filter(|(_, one)| one.first_epoch() > acceptance.last_settled);
             accepted.map(|(other, _)| other).eq([name])
         });
     }
 
     fn settled_epochs(&self) -> impl Iterator<Item = MemberEpoch> {
-        self.members.values().filter(|member| member.is_settled()).map(|member| member.epoch)
+        self.members.values().filter(|member| member.is_settled()).map(Member::first_epoch)
     }
 }

@@ -15,6 +15,7 @@ use crate::bisection::Bisection;
 use crate::command::{Failure, LetterPosition, PatternId, ReleaseReason, TargetChange};
 use crate::continuity::FormerOwner;
 use crate::deadline::{Deadline, Deadlines, Timing};
+use crate::departure::Departure;
 use crate::event::{FreeCause, OperatorAction};
 use crate::event_types::{EventTypes, SelectionId};
 use crate::fault::{Divergence, Fault, LogPosition};
@@ -125,6 +126,9 @@ pub struct Group {
     /// Set if its dead letters are in a topic. From feature level 8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub letter_position: Option<LetterPosition>,
+    /// The `tombstones` whose processes may return, from feature level 8.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub departures: BTreeMap<MemberId, Departure>,
     /// Follows from the rest; [`Group::rebuild_derived`] makes it anew after a snapshot was read.
     #[serde(skip)]
     pub derived: Derived,
@@ -211,6 +215,9 @@ pub struct Member {
     /// Set if it has declared its event types, and observes those of others. From feature level 7.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selection_id: Option<SelectionId>,
+    /// The first epoch of its process, if that has rejoined. From feature level 8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inherited_epoch: Option<MemberEpoch>,
 }
 
 /// A static member whose place is kept.

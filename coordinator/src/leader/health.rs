@@ -2,6 +2,7 @@
 //!
 //! Heartbeats, connections and applied events are the [`evidence`], from which each member has at most one [`Concern`].
 //! Plans follow the concerns. Where only another member can show who is at fault, [`trials`] obtains its opinion.
+//! Rejections and deferrals get there as [`samples`].
 //! The [`gate`] compares members, and [`verdicts`] draws the consequences for them and for a rollout.
 //!
 //! The evidence is soft state, which a new Raft leader collects again. Running trials and verdicts are replicated.
@@ -13,8 +14,10 @@ mod evidence;
 mod failures;
 mod gate;
 mod pace;
+mod samples;
 mod score;
 mod stalls;
+mod topics;
 mod trials;
 mod turn;
 mod verdicts;
@@ -115,12 +118,13 @@ impl Health {
                     newcomer.first_grant_at = Some(now);
                 }
             }
-            Event::PartitionBackedOff { group, member, failure, .. }
+            Event::PartitionBackedOff { group, member, partition, failure, .. }
                 if failure.fault.is_some_and(Fault::is_outage) =>
             {
                 if let Ok((_, record)) = state.member(group, member) {
-                    self.group(group).evidence.member(member).released_until =
-                        now.after(record.ttl_ms);
+                    let member = self.group(group).evidence.member(member);
+                    member.released_until = now.after(record.ttl_ms);
+                    member.note_fault(*partition, failure.fault);
                 }
             }
             Event::MemberJudged { group, member, finding } => {
@@ -203,11 +207,13 @@ impl Health {
         let group = state.group(id).ok()?;
         let evidence = &self.groups.get(id)?.evidence;
         let halt = || evidence.halt((id, name), state, now).unwrap_or_default();
+        let sampled = evidence.members.get(name).and_then(|member| member.sampled);
 
         Some(v1::HeartbeatAnswer {
             is_failing: evidence.is_failing(name, group, now),
             event_types: evidence.types.to_wire(name, group, now),
             rollout_halt: group.members.get(name)?.selection_id.map(|_| halt()),
+            sampled_epoch: sampled.map(|epoch| epoch.get()),
             ..v1::HeartbeatAnswer::default()
         })
     }
@@ -223,7 +229,7 @@ impl Health {
         let Some(health) = self.groups.get(id) else { return };
         let Ok(group) = state.group(id) else { return };
         let evidence = &health.evidence;
-        let judge = Judge::new(evidence, group, now);
+        let judge = Judge::new(evidence, group, state, now);
 
         for (name, status) in statuses {
             if let Some(member) = evidence.members.get(name) {
@@ -254,7 +260,7 @@ impl Health {
             let evidence = &mut self.group(id).evidence;
             evidence.refresh(group, now);
 
-            let mut judge = Judge::new(evidence, group, now);
+            let mut judge = Judge::new(evidence, group, state, now);
             for (name, record) in group.members.iter().filter(|(_, one)| one.standing.is_some()) {
                 let mut findings = match state.has_opinions_off {
                     true => trials::withdraw(record),
@@ -327,7 +333,7 @@ fn rollout_of(
     is_judged.then(|| v1::MemberRollout {
         is_new: record.is_new(),
         is_failing: status.is_failing,
-        is_suspect: evidence.is_suspect(record, member, now),
+        is_suspect: evidence.is_suspect(record, member, now) || member.topic_problem.is_some(),
         halt: evidence.halt((id, name), state, now).unwrap_or_default(),
         records: rounded(member.score.failures.records),
         failures: rounded(member.score.failures.stuck),

@@ -66,6 +66,7 @@ pub(super) fn member(old: old::Member) -> Converted<Member> {
         standing: None,
         drain_ms: None,
         selection_id: None,
+        inherited_epoch: None,
         continues: false,
         weight: old.weight.max(1),
         secret: NO_SECRET,

@@ -12,10 +12,10 @@ use tenure_core::event_types::{SELECTIONS_MAX, SelectionId};
 use tenure_core::fault::{Divergence, Fault, LogPosition, Observation};
 use tenure_core::home_offset::HomeOffset;
 use tenure_model::limits::{
-    DRAIN_MS_MAX, ERROR_TEXT_BYTES_MAX, LABELS_MAX, NAME_BYTES_MAX, PATTERNS_MAX, RACK_SETS_MAX,
-    REASON_BYTES_MAX, REPLICA_RACKS_MAX, REQUEST_PARTITIONS_MAX, RETURNING_WITHIN_MS_MAX,
-    SECRET_BYTES, SELECTION_BYTES_MAX, SILENCE_MS_MIN, SUBSCRIPTION_TOPICS_MAX,
-    TOPIC_PARTITIONS_MAX, TOPICS_MAX, WEIGHT_MAX,
+    DRAIN_MS_MAX, ERROR_TEXT_BYTES_MAX, LABELS_MAX, MEMBERS_MAX, NAME_BYTES_MAX, PATTERNS_MAX,
+    RACK_SETS_MAX, REASON_BYTES_MAX, REPLICA_RACKS_MAX, REQUEST_PARTITIONS_MAX,
+    RETURNING_WITHIN_MS_MAX, SECRET_BYTES, SELECTION_BYTES_MAX, SILENCE_MS_MIN,
+    SUBSCRIPTION_TOPICS_MAX, TOPIC_PARTITIONS_MAX, TOPICS_MAX, WEIGHT_MAX,
 };
 use tenure_model::{
     Epoch, Index, LabelName, LeaseSettings, MemberEpoch, Partition, ReplicaRacks, SecretHash,
@@ -288,7 +288,7 @@ fn hindrance(
     held: &v1::HeldPartition,
 ) -> Result<Option<Hindrance>, Malformed> {
     if let Some(awaited) = &held.awaited_type {
-        at_most(field, awaited.selections.len(), SELECTIONS_MAX)?;
+        at_most(field, awaited.selections.len(), SELECTIONS_MAX + MEMBERS_MAX)?;
         return Ok(Some(Hindrance::AwaitsType {
             record: next_offset(field, awaited.offset)?,
             selections: awaited.selections.iter().copied().map(SelectionId).collect(),

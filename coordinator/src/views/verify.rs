@@ -107,20 +107,20 @@ fn skip_author(state: &State, group: &GroupId, reset: &OffsetReset) -> Option<v1
     Some(v1::SkipAuthor { actor, reason })
 }
 
-/// A younger member may run a fix, so it may also skip or reject the record.
+/// A younger member may run a fix, so it may also skip or reject a record at which the lender fails.
 fn loans(
     group: &Group,
     caller: Option<&Member>,
     lenders: &[(&MemberId, &Member)],
     partition: Partition,
 ) -> Vec<v1::Loan> {
-    let is_strict = |lender: &Member| !caller.is_some_and(|caller| caller.is_younger_than(lender));
+    let is_younger = |lender: &Member| caller.is_some_and(|caller| caller.is_younger_than(lender));
     let binding = lenders.iter().filter(|(_, lender)| group.is_bound_by(lender, partition));
     let to_wire = |(name, lender): &(&MemberId, &Member)| v1::Loan {
         lender: name.to_string(),
         offset: lender
             .loan(partition)
-            .filter(|_| is_strict(lender))
+            .filter(|loan| loan.is_rejection || !is_younger(lender))
             .and_then(|loan| loan.record)
             .map(NextOffset::get),
     };

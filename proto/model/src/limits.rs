@@ -136,6 +136,9 @@ pub const SELECTION_BYTES_MAX: usize = 16 * 1024;
 /// The start of the text that replaces a larger description.
 pub const OVERSIZED_SELECTION: &str = "digest ";
 
+/// The words by which a partition's error reports that it has reached its limit of consecutive dead letters.
+pub const STREAK_ERROR: &str = "dead letters in a row";
+
 /// Most partitions whose totals a member reports.
 pub const PARTITION_TOTALS_MAX: usize = 256;
 

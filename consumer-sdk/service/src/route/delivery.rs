@@ -26,6 +26,7 @@ pub struct Delivery {
     /// The deferrals of a service without a database, which does not store the record.
     pause_count: AtomicU32,
     is_trial: bool,
+    is_sampled: AtomicBool,
     /// Whether the current transaction has passed the record to its handler.
     is_called: AtomicBool,
     /// Whether a language binding has found that this call ended the transaction.
@@ -78,6 +79,7 @@ impl Delivery {
             attempts_max,
             pause_count: AtomicU32::new(0),
             is_trial,
+            is_sampled: AtomicBool::new(false),
             is_called: AtomicBool::new(false),
             is_unfenced: AtomicBool::new(false),
             absorbed: AssertUnwindSafe(Mutex::default()),
@@ -99,6 +101,16 @@ impl Delivery {
     #[must_use]
     pub const fn is_trial(&self) -> bool {
         self.is_trial
+    }
+
+    /// Whether a failure of the record is to be tried on another member. No error handler may absorb it.
+    #[must_use]
+    pub fn is_sampled(&self) -> bool {
+        self.is_sampled.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_sampled(&self, is_sampled: bool) {
+        self.is_sampled.store(is_sampled, Ordering::Relaxed);
     }
 
     /// One more than the number of deferrals.

@@ -90,6 +90,7 @@ impl<'a, X: Transaction> Context<'a, X> {
     pub(super) async fn decode(&self, records: Vec<Arc<Delivery>>) -> Decoded {
         let _step = self.worker.monitor.prepare(self.grant, records.len());
         let mut items = Vec::with_capacity(records.len());
+        self.new_types.lock().mark_samples(&records);
 
         while items.len() < records.len() {
             let rest = &records[items.len()..];

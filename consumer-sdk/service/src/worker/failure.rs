@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tenure_sdk::model::limits::STREAK_ERROR;
 use tenure_sdk::sink::poll::SharedFailure;
 use tenure_sdk::sink::{BoxError, ErrorClass, Recorder, SinkError};
 use tenure_sdk::{HandlerError, repeats};
@@ -203,7 +204,7 @@ pub(super) fn stop<X: Transaction>(
         ),
         Some(0) => format!("rejected, and the service keeps no dead letters: {reason}"),
         Some(streak) => format!(
-            "stopped after {streak} dead letters in a row; fix the cause or raise TENURE_DEAD_LETTERS_IN_A_ROW: {reason}"
+            "stopped after {streak} {STREAK_ERROR}; fix the cause or raise TENURE_DEAD_LETTERS_IN_A_ROW: {reason}"
         ),
     };
     HandlerError::failed_at(item.record(), message)

@@ -1,6 +1,7 @@
 //! Keeps an owner from skipping a type of record that another release has recently declared.
 //!
 //! [`EventTypes::rule`] decides. This module applies the conditions, and holds the partition while it must wait.
+//! It also holds a rejected or deferred record that the coordinator [samples](Rollout::samples).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,16 +33,44 @@ pub(crate) struct NewTypes {
 
 /// The error that ends a batch at a record which only another member may pass.
 #[derive(Debug, thiserror::Error)]
-#[error("the record at offset {} waits for a member that selects it", .0.offset)]
-pub(super) struct Awaited(Arc<Delivery>);
+pub(super) enum Awaited {
+    #[error("the record at offset {} waits for a member that selects it", .0.offset)]
+    Type(Arc<Delivery>),
+    #[error("a new member would reject or defer it, so it waits for a second opinion")]
+    Opinion(Arc<Delivery>),
+}
 
 impl NewTypes {
     pub(super) fn new(input: &Input, own: Selection, keeps_letters: bool) -> Self {
         Self { rollout: input.rollout(), own, keeps_letters, ..Self::default() }
     }
 
+    /// Tells the bindings which of `records` no error handler may absorb.
+    pub(super) fn mark_samples(&self, records: &[Arc<Delivery>]) {
+        records.iter().for_each(|record| record.set_sampled(self.samples(record)));
+    }
+
+    /// Whether a rejection or a deferral of `record` should count as a failure.
+    fn samples(&self, record: &Delivery) -> bool {
+        let is_sampled =
+            |rollout: &watch::Receiver<Rollout>| rollout.borrow().samples(record.grant().epoch);
+        record.origin == Origin::Topic
+            && !record.is_trial()
+            && self.rollout.as_ref().is_some_and(is_sampled)
+    }
+
     /// Makes a letter of an item that must not be skipped, or fails if its partition must wait.
     pub(super) fn protect(&mut self, item: &mut Item) -> Result<(), Awaited> {
+        self.protect_type(item)?;
+
+        let is_setback = matches!(item.fate(), Some(Fate::Letter(_) | Fate::Deferred(..)));
+        if is_setback && self.samples(item.record()) {
+            return Err(Awaited::Opinion(Arc::clone(item.record())));
+        }
+        Ok(())
+    }
+
+    fn protect_type(&mut self, item: &mut Item) -> Result<(), Awaited> {
         let Item::Settled { record, fate } = item else { return Ok(()) };
         // A strict witness returns the partition instead.
         if matches!(fate, Fate::Deferred(..) | Fate::Failed(_)) || record.is_trial() {
@@ -50,7 +79,7 @@ impl NewTypes {
 
         let (id, cause) = match self.rule(record) {
             Ruling::Pass => return Ok(()),
-            Ruling::Wait(_) => return Err(Awaited(Arc::clone(record))),
+            Ruling::Wait(_) => return Err(Awaited::Type(Arc::clone(record))),
             Ruling::KeepAdded(id) => (id, "a release of the last week added"),
             Ruling::KeepDropped(id) => (id, "a release of the last hour may have renamed"),
         };
@@ -59,13 +88,19 @@ impl NewTypes {
         Ok(())
     }
 
-    /// Returns the result of a run that `error` has ended. After [`Awaited`], it first waits for a move or a new ruling.
+    /// Returns the result of a run that `error` has ended. After [`Awaited::Type`], it first waits for a move or a new ruling.
     pub(super) async fn wait_after(
         &mut self,
         error: BoxError,
         input: &mut Input,
     ) -> Result<(), BoxError> {
-        let Awaited(record) = *error.downcast()?;
+        let awaited: Box<Awaited> = error.downcast()?;
+        let record = match &*awaited {
+            Awaited::Type(record) => Arc::clone(record),
+            Awaited::Opinion(record) => {
+                return Err(HandlerError::failed_at(record, awaited.to_string()).into());
+            }
+        };
         let mut is_logged = false;
 
         while let Ruling::Wait(selections) = self.rule(&record) {

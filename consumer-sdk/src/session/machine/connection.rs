@@ -329,6 +329,8 @@ impl Machine {
         self.connection = Connection::Waiting { until: now.after(self.backoff.pause()) };
         self.addresses.redirects = 0;
         self.acts.unsend();
+        // No trial can start, and a member that continues must not hold a record for one.
+        self.rollout.sampled_epoch = None;
     }
 
     pub(super) fn connected(&mut self, now: Tick, out: &mut Vec<Output>) {
@@ -515,6 +517,7 @@ impl Machine {
             self.grants.sign(partition, epoch, token, out);
         }
         self.rollout.follow_verdict(answer.is_failing, answer.rollout_halt);
+        self.rollout.sampled_epoch = answer.sampled_epoch;
         self.follow_types(answer.event_types, now);
         self.feature_level = answer.feature_level;
         self.follow_level(now, out);

@@ -445,6 +445,7 @@ fn record_of(join: &JoinGroup, member_epoch: MemberEpoch) -> MemberJoined {
         selection: join.selection.clone(),
         drain_ms: join.drain_ms,
         declared_types: join.declared_types.clone(),
+        follows: join.follows.clone(),
     }
 }
 

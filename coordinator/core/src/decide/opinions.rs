@@ -106,7 +106,9 @@ pub(super) fn object(
 
     let returns = may_send(id, group, partition, lender, draft);
     if returns || running.is_some() {
-        let trial = Trial { partition, record: Some(*offset), witness: owner.clone() };
+        let is_rejection = running.is_some_and(|trial| trial.is_rejection);
+        let trial =
+            Trial { partition, record: Some(*offset), witness: owner.clone(), is_rejection };
         record(id, group, lender, Finding::TrialEnded(trial, *outcome), draft);
     }
     returns

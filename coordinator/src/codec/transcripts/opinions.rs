@@ -20,6 +20,7 @@ pub(super) fn transcript(level: FeatureLevel) -> String {
         partition,
         record: Some(NextOffset::new(41).unwrap()),
         witness: "witness".parse().unwrap(),
+        is_rejection: false,
     };
     let drained = Finding::Drained(Verdict {
         evidence,

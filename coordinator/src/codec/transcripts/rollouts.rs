@@ -48,7 +48,7 @@ pub(super) fn rollout(level: FeatureLevel) -> Play {
     let partition =
         Partition { topic_id: TopicId::from_bits(7), index: PartitionIndex::new(0).unwrap() };
     let verdict = Verdict {
-        evidence: Trial { partition, record: None, witness: name("old") },
+        evidence: Trial { partition, record: None, witness: name("old"), is_rejection: false },
         count: 1,
         until: Some(play.state.time),
         symptom: Some(Symptom::Setbacks { count: 30, record_count: 100 }),

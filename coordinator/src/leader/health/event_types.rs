@@ -89,11 +89,16 @@ impl TypeTracker {
             is_recent: now.since(change.at) < RENAME_MS,
         });
 
+        let mut later = successors(group, member);
+        later.extend(
+            group.awaited_successors(member, now).filter(|id| Some(*id) != member.selection_id),
+        );
+
         Some(v1::EventTypes {
             revision: types.revision,
             selections: selections.collect(),
             changes: changes.collect(),
-            successors: successors(group, member).into_iter().map(|id| id.0).collect(),
+            successors: later.into_iter().map(|id| id.0).collect(),
             awaits_owners: self.awaits_owners((name, member), types, group),
         })
     }

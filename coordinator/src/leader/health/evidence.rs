@@ -6,16 +6,16 @@ use std::sync::Arc;
 use tenure_core::fault::Fault;
 use tenure_core::opinion::{Finding, Outcome, Trial};
 use tenure_core::state::{Group, Member};
-use tenure_model::{ClusterTime, Epoch, MemberId, NextOffset, Partition};
+use tenure_model::{ClusterTime, Epoch, MemberId, NextOffset, Partition, TopicId};
 
 use super::calls::{self, SuspectCalls};
 use super::crashes::{Deaths, Newcomer};
 use super::event_types::TypeTracker;
 use super::failures::{self, Failure, Failures};
-use super::gate::{self, Tally};
+use super::gate;
 use super::pace::{self, Pace};
-use super::score::{Past, Score};
-use super::stalls::{Stall, Stalls};
+use super::score::{Score, Tallies};
+use super::stalls::Stalls;
 use super::turn::Turn;
 use crate::leader::concern::{Concern, Judgement};
 use crate::leader::handler_times::HandlerReport;
@@ -35,7 +35,7 @@ pub(super) struct Evidence {
     pub(super) trials: BTreeMap<Partition, TrialProgress>,
     pub(super) stalls: Stalls,
     pub(super) types: TypeTracker,
-    past: Past,
+    pub(super) past: Tallies,
     /// When a lasting failure last ended without a move.
     pub(super) recovered_at: ClusterTime,
     /// The time of the last check, as of which the following fields hold.
@@ -68,8 +68,11 @@ pub(super) struct MemberEvidence {
     first_overdue_at: Option<ClusterTime>,
     pub(super) healthy_since: Option<ClusterTime>,
     pub(super) score: Score,
-    /// It has passed a record that had stopped a settled member for long.
-    pub(super) has_fixed: bool,
+    /// See [`super::samples`].
+    pub(super) sampled: Option<Epoch>,
+    /// A topic that it has failed to read, for as long as it is unavailable.
+    pub(super) unreadable: Option<TopicId>,
+    pub(super) topic_problem: Option<String>,
     pub(super) next_speed_trial_at: ClusterTime,
     /// The trial of speed that calls for a verdict, until the state has that.
     pub(super) speed_proof: Option<Trial>,
@@ -85,6 +88,8 @@ pub(super) struct TrialProgress {
     pub(super) committed: Option<(Epoch, NextOffset)>,
     /// The lender's time for a record of the partition.
     pub(super) lender_us: Option<u64>,
+    /// Whether the lender had lost a trial when this one began.
+    is_relapse: bool,
 }
 
 impl Evidence {
@@ -133,7 +138,9 @@ impl Evidence {
     ) -> bool {
         self.own_failures(member).any(|(_, failure)| failure.is_lasting(now))
             || self.own_calls(member).next().is_some()
-            || record.trials().any(|trial| !self.stalls.is_shared(trial.partition))
+            || record
+                .trials()
+                .any(|trial| !trial.is_rejection && !self.stalls.is_shared(trial.partition))
     }
 
     pub(super) fn judgement(&self, group: &Group, now: ClusterTime) -> Judgement {
@@ -161,12 +168,15 @@ impl Evidence {
         judgement
     }
 
-    /// The failures of a member that no other shares.
+    /// The failures of a member that no other shares, without its samples.
     pub(super) fn own_failures<'a>(
         &'a self,
         member: &'a MemberEvidence,
     ) -> impl Iterator<Item = (&'a Partition, &'a Failure)> {
-        member.failures.iter().filter(|(partition, _)| !self.stalls.is_shared(**partition))
+        member
+            .failures
+            .iter()
+            .filter(|(at, failure)| !failure.is_sample && !self.stalls.is_shared(**at))
     }
 
     /// The same for its suspect calls.
@@ -185,7 +195,7 @@ impl Evidence {
     ) {
         let Some(record) = group.members.get(name) else { return };
         self.note_access(name, status, now);
-        self.note_commits(name, &status.held, group);
+        self.note_commits(&status.held);
         self.types.reported((name, record), status, group, now);
         if let Some(report) = &status.handlers {
             self.note_handlers(name, record, report, now);
@@ -197,7 +207,8 @@ impl Evidence {
 
         let unjudged = MemberStatus::default();
         let status = if is_judged && record.standing.is_some() { status } else { &unjudged };
-        if failures::update(&mut member.failures, &status.held, &member.calls, now) {
+        if failures::update(&mut member.failures, &status.held, &member.calls, member.sampled, now)
+        {
             self.recovered_at = now;
         }
 
@@ -221,7 +232,7 @@ impl Evidence {
         }
         member.is_hung = gate::is_hung(overdue_count, idle_ms);
 
-        self.note_stalls(name, record, now);
+        self.note_stalls(name, record);
     }
 
     fn note_handlers(
@@ -249,29 +260,21 @@ impl Evidence {
         }
     }
 
-    fn note_stalls(&mut self, name: &MemberId, record: &Member, now: ClusterTime) {
+    fn note_stalls(&mut self, name: &MemberId, record: &Member) {
         let member = self.members.entry(name.clone()).or_default();
-        let note_time = |stall: &mut Stall, stopped_ms: u64| {
-            stall.settled_ms =
-                stall.settled_ms.max(if record.is_settled() { stopped_ms } else { 0 });
-        };
-
         for (&partition, failure) in
             member.failures.iter().filter(|(at, _)| record.owned.contains(at))
         {
             let Some(offset) = failure.record else { continue };
             let stall = self.stalls.at(partition, offset);
+            member.score.sample_count += u32::from(failure.is_sample && !stall.has_failed());
             stall.note_failure(name, record);
-            note_time(stall, now.since(failure.since));
 
-            if failure.is_stuck() && !std::mem::replace(&mut stall.is_counted, true) {
+            if failure.is_stuck()
+                && !failure.is_sample
+                && !std::mem::replace(&mut stall.is_counted, true)
+            {
                 member.score.failures.stuck += 1.0;
-            }
-        }
-
-        for (&partition, call) in member.calls.iter().filter(|_| member.is_hung) {
-            if record.owned.contains(&partition) && !member.failures.contains_key(&partition) {
-                note_time(self.stalls.at(partition, call.record), call.running_ms);
             }
         }
     }
@@ -281,6 +284,8 @@ impl Evidence {
         let due = now.after(CUT_OFF_MS);
 
         let member = self.member(name);
+        status.held.iter().for_each(|held| member.note_fault(held.partition, held.fault));
+
         let has_failed = member.check_fails;
         member.has_outage = faults().any(Fault::is_outage);
         member.check_fails = !status.setup_error.is_empty();
@@ -298,27 +303,18 @@ impl Evidence {
         }
     }
 
-    fn note_commits(&mut self, name: &MemberId, report: &[Held], group: &Group) {
+    fn note_commits(&mut self, report: &[Held]) {
         for &Held { partition, epoch, committed, ref hindrance, .. } in report {
             if let Some(progress) = self.trials.get_mut(&partition) {
                 progress.committed = progress.committed.max(committed.map(|next| (epoch, next)));
             }
 
             // The record failed on every member before its type was declared. It must now be free to move.
-            if matches!(hindrance.as_deref(), Some(Hindrance::AwaitsType { .. })) {
+            let awaits_type = matches!(hindrance.as_deref(), Some(Hindrance::AwaitsType { .. }));
+            let stall = self.stalls.0.get(&partition);
+            if awaits_type || stall.is_some_and(|stall| committed > stall.record) {
                 self.stalls.0.remove(&partition);
             }
-
-            let passed = self.stalls.0.get(&partition).filter(|stall| committed > stall.record);
-            let Some(stall) = passed else { continue };
-            let record = stall.record;
-            let needed_fix = gate::needs_fix(stall.settled_ms, stall.is_confirmed);
-            self.stalls.0.remove(&partition);
-
-            // The last owner or an operator may have passed the record before this grant.
-            let first = group.partitions.get(&partition).and_then(|state| state.records.first);
-            let is_own = first.is_some() && first <= record;
-            self.member(name).has_fixed |= is_own && needed_fix;
         }
     }
 
@@ -334,17 +330,16 @@ impl Evidence {
         match finding {
             Finding::TrialStarted(trial) => {
                 let lender_us = member.pace.record_us(trial.partition);
-                let progress = TrialProgress { since: now, committed: None, lender_us };
+                let is_relapse = member.score.has_lost();
+                let progress = TrialProgress { since: now, committed: None, lender_us, is_relapse };
                 self.trials.insert(trial.partition, progress);
             }
             Finding::TrialEnded(trial, outcome) => {
-                self.trials.remove(&trial.partition);
                 self.trial_ended(name, group, trial, *outcome, now);
             }
             Finding::Drained(_) => member.speed_proof = None,
             Finding::Retested => member.score = Score::default(),
-            Finding::Accepted => self.pardon_members(),
-            Finding::Cleared | Finding::Settled | Finding::Hung => {}
+            Finding::Accepted | Finding::Cleared | Finding::Settled | Finding::Hung => {}
         }
     }
 
@@ -356,6 +351,7 @@ impl Evidence {
         outcome: Outcome,
         now: ClusterTime,
     ) {
+        let progress = self.trials.remove(&trial.partition);
         let Some(lender) = group.members.get(name) else { return };
         let member = self.members.entry(name.clone()).or_default();
 
@@ -365,11 +361,18 @@ impl Evidence {
             (Some(_), Outcome::Succeeded) => {
                 member.score.failures.lost_trials += 1.0;
                 member.score.last_lost_trial = Some((now, trial.clone()));
+                member.score.has_relapsed = progress.is_some_and(|progress| progress.is_relapse);
+                member.score.sample_count = 0;
             }
             (Some(_), Outcome::Recovered) => {}
             (Some(record), _) => {
-                let witness = (&trial.witness, group.members.get(&trial.witness));
-                self.stalls.at(trial.partition, record).note_trial(lender, witness, outcome);
+                let witness = group.members.get(&trial.witness);
+                self.stalls.at(trial.partition, record).note_trial(trial, lender, witness, outcome);
+
+                // An outage that comes and goes can end during one sample after another, but hardly during two in a row.
+                if trial.is_rejection {
+                    member.score.last_lost_trial.take_if(|(_, lost)| lost.is_rejection);
+                }
 
                 // A member that declares no event types can end a trial of speed here too, at a record that only the lender selects.
                 member.next_speed_trial_at = now.after(SPEED_TRIAL_GAP_MS);
@@ -396,18 +399,21 @@ impl Evidence {
         self.follow_trials(group, now);
         self.types.refresh(group, now);
         self.stalls.0.retain(|partition, _| group.partitions.contains_key(partition));
-        if self.past.partitions.len() > group.partitions.len() {
-            self.past.partitions.retain(|partition, _| group.partitions.contains_key(partition));
+        if self.past.len() > group.partitions.len() {
+            self.past.retain(|partition, _| group.partitions.contains_key(partition));
         }
 
         let elapsed_ms = now.since(self.checked_at.replace(now).unwrap_or(now));
-        self.has_settled = group.members.values().any(Member::is_settled);
+        self.has_settled = group.members.values().any(Member::is_settled)
+            || group.awaited(now).any(|departure| departure.is_settled);
         self.healthy_settled.clear();
         for (name, record) in group.members.iter().filter(|(_, one)| one.standing.is_some()) {
             self.refresh_member((name, record), group, elapsed_ms, now);
         }
         self.healthy_settled.sort();
-        self.past.latest = Tally::default();
+        for (name, record) in &group.members {
+            self.compare_with_settled(name, record, group, now);
+        }
 
         let paces = || self.members.values().map(|member| &member.pace);
         if paces().any(|pace| pace.is_behind || pace.slowness.is_some()) {
@@ -425,22 +431,41 @@ impl Evidence {
     ) {
         let Some(member) = self.members.get(name) else { return };
         let is_live = member.has_reported && record.silent_until.is_none();
-        let has_no_concern = is_live && self.concern(name, group, now).is_none();
+        let concern = self.concern(name, group, now);
+        let has_no_concern = is_live && concern.is_none();
         let is_calm = has_no_concern && !self.is_failing(name, group, now);
         // A retested member counts, because it may run a fix that only a trial can give work.
         let is_healthy = has_no_concern && self.own_failures(member).next().is_none();
 
         let member = self.members.entry(name.clone()).or_default();
         member.healthy_since = is_healthy.then(|| member.healthy_since.unwrap_or(now));
-        if is_calm && member.score.excess.is_none() {
+        if is_calm && member.topic_problem.is_none() {
             member.score.calm_ms += elapsed_ms;
         }
+        member
+            .unreadable
+            .take_if(|_| !matches!(concern, Some(Concern::Unavailable | Concern::CutOff)));
 
-        if record.is_new() {
-            member.score.compare(&self.past, now);
-        } else {
+        if record.is_settled() {
             member.score.fade(elapsed_ms);
             self.healthy_settled.extend(member.healthy_since.map(|since| (since, name.clone())));
+        }
+    }
+
+    fn compare_with_settled(
+        &mut self,
+        name: &MemberId,
+        record: &Member,
+        group: &Group,
+        now: ClusterTime,
+    ) {
+        let is_new = record.is_new() && self.members.contains_key(name);
+        let sampled = is_new.then(|| self.sampled(name, group, now)).flatten();
+        let topic_problem = is_new.then(|| self.topic_problem(name, group)).flatten();
+
+        if let Some(member) = self.members.get_mut(name) {
+            member.sampled = sampled;
+            member.topic_problem = topic_problem;
         }
     }
 
@@ -449,7 +474,12 @@ impl Evidence {
         let earlier = std::mem::take(&mut self.trials);
         for record in group.members.values() {
             for Trial { partition, .. } in record.trials() {
-                let new = TrialProgress { since: now, committed: None, lender_us: None };
+                let new = TrialProgress {
+                    since: now,
+                    committed: None,
+                    lender_us: None,
+                    is_relapse: false,
+                };
                 let mut progress = earlier.get(&partition).copied().unwrap_or(new);
                 // The drain deadline bounds the wait for the lender's running call.
                 if record.owned.contains(&partition) && !group.partitions[&partition].runs() {

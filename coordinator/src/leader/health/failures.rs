@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenure_core::fault::Fault;
+use tenure_model::limits::STREAK_ERROR;
 use tenure_model::{ClusterTime, Epoch, NextOffset, Partition};
 
 use super::calls::SuspectCalls;
@@ -20,6 +21,10 @@ pub(super) struct Failure {
     run_count: u32,
     /// Set once the owner has narrowed the failure down.
     pub(super) record: Option<NextOffset>,
+    /// The grant is [sampled](super::samples), so this is no evidence against the member yet.
+    pub(super) is_sample: bool,
+    /// It is a sample, or the record would exceed the limit of dead letters in a row.
+    pub(super) is_rejection: bool,
 }
 
 impl Failure {
@@ -32,7 +37,9 @@ impl Failure {
     }
 
     pub(super) fn is_due_for_trial(&self, now: ClusterTime) -> bool {
-        self.is_stuck() && now.since(self.failed_at) <= PROMPT_MS
+        // The retries of a sample show that the decision is not a matter of chance.
+        let needed_ms = if self.is_sample { LASTING_MS } else { STUCK_MS };
+        self.failed_at.since(self.since) >= needed_ms && now.since(self.failed_at) <= PROMPT_MS
     }
 }
 
@@ -43,6 +50,7 @@ pub(super) fn update(
     failures: &mut Failures,
     report: &[Held],
     calls: &SuspectCalls,
+    sampled: Option<Epoch>,
     now: ClusterTime,
 ) -> bool {
     let earlier = std::mem::take(failures);
@@ -56,13 +64,20 @@ pub(super) fn update(
 
         let known = known.filter(|known| known.committed == held.committed);
         let call = calls.get(&held.partition).filter(|call| Some(call.record) == held.committed);
-        let failure = next(known.copied(), held, call.map_or(0, |call| call.running_ms), now);
+        let call_ms = call.map_or(0, |call| call.running_ms);
+        let failure = next(known.copied(), held, call_ms, sampled == Some(held.epoch), now);
         failures.extend(failure.map(|failure| (held.partition, failure)));
     }
     has_recovered
 }
 
-fn next(known: Option<Failure>, held: &Held, call_ms: u64, now: ClusterTime) -> Option<Failure> {
+fn next(
+    known: Option<Failure>,
+    held: &Held,
+    call_ms: u64,
+    is_sample: bool,
+    now: ClusterTime,
+) -> Option<Failure> {
     let record = match held.fault? {
         Fault::Handler { record } => record,
         Fault::SinkAt { record } => Some(record),
@@ -80,5 +95,7 @@ fn next(known: Option<Failure>, held: &Held, call_ms: u64, now: ClusterTime) -> 
         run_count: held.failed_runs,
         // Between an attempt and the next reading of its offset, the owner names no record.
         record: record.or(known.and_then(|known| known.record)),
+        is_sample,
+        is_rejection: is_sample || held.error.contains(STREAK_ERROR),
     })
 }

@@ -30,11 +30,8 @@ const MARGIN: f64 = 2.0;
 /// The margin for the lost trials of a new member.
 const NEW_MARGIN: f64 = 1.0;
 
-/// The share of its records that any member may reject or defer.
-const TOLERATED_SHARE: f64 = 0.01;
-
-/// How long an excess of setbacks lasts before it counts. By then, every member has reported the same period.
-pub(super) const CONFIRM_MS: u64 = 8_000;
+/// After this many samples in a row that no witness has passed, a member gets no further one.
+pub(super) const SAMPLES_MAX: u32 = 8;
 
 /// The time constant with which the counts of settled members fade.
 const PAST_MS: f64 = 300_000.0;
@@ -44,9 +41,6 @@ pub(super) const SETTLE_MS: u64 = 120_000;
 
 /// The records that a new member needs after a drain before it is ready.
 pub(super) const PROOF_RECORDS: f64 = 100.0;
-
-/// A release is a fix if it passes a record that has stopped a settled member for this long.
-const FIX_MS: u64 = 60_000;
 
 /// As `PartitionTotals` in `membership.proto`, over some period.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -74,23 +68,16 @@ pub(super) fn fails_more(own: FailureCounts, is_new: bool, settled: FailureCount
     own.lost_trials > margin + WORSE_FACTOR * share * own.records
 }
 
-/// Returns a new member's counts if it rejects or defers clearly more than is usual.
-///
-/// `partitions` pairs its own counts with the past of the same partition, which explains a tenant with invalid records.
-/// `peers` has those of the settled members in the same period, which explain a burst.
-pub(super) fn excess_of_setbacks(
-    partitions: &[(Tally, Tally)],
-    peers: Tally,
-    past_record_count: f64,
-) -> Option<Tally> {
-    let allowed = |own: Tally, usual: Tally| own.records * (WORSE_FACTOR * usual.share()).min(1.0);
-    let own: Tally = partitions.iter().map(|(own, _)| *own).sum();
-    let by_past: f64 = partitions.iter().map(|(own, past)| allowed(*own, *past)).sum();
+/// The setbacks of a new member in one partition that the partition's `past` does not explain.
+pub(super) fn surplus(own: Tally, past: Tally) -> f64 {
+    own.setbacks - own.records * (WORSE_FACTOR * past.share()).min(1.0)
+}
 
+/// Whether the `surplus` in a new member's `record_count` records calls for samples. It never drains the member.
+pub(super) fn is_unusual(surplus: f64, record_count: f64, past_record_count: f64) -> bool {
     // A short past without a setback does not show that they are rare.
-    let tolerated = TOLERATED_SHARE.max(WORSE_FACTOR / (past_record_count + 1.0));
-    let limit = MARGIN + tolerated * own.records + by_past.max(allowed(own, peers));
-    (own.setbacks > limit).then_some(own)
+    let tolerated = WORSE_FACTOR / (past_record_count + 1.0);
+    surplus > MARGIN + tolerated * record_count
 }
 
 /// The time after which a call with `record_count` records is suspect. `None` if the usual time is unknown.
@@ -112,12 +99,6 @@ pub(super) const fn is_hung(overdue_count: usize, idle_ms: u64) -> bool {
 /// Whether the one call of a member that has handled `record_count` records shows that its release hangs.
 pub(super) fn hangs_at_start(is_overdue: bool, idle_ms: u64, record_count: f64) -> bool {
     is_overdue && idle_ms >= IDLE_MS && record_count < FIRST_RECORDS
-}
-
-/// Whether only another release is likely to pass a record. A fix that already runs gets it within [`FIX_MS`], so the
-/// failure of a second settled member counts too.
-pub(super) const fn needs_fix(stopped_ms: u64, is_confirmed: bool) -> bool {
-    stopped_ms >= FIX_MS || is_confirmed
 }
 
 /// The share of a count that remains after `elapsed_ms`.
@@ -172,19 +153,17 @@ mod tests {
     }
 
     #[test]
-    fn setbacks_count_unless_the_past_or_the_peers_explain_them() {
+    fn setbacks_count_unless_the_past_explains_them() {
         let clean = tally(0.0, 1_000.0);
         let dirty = tally(150.0, 1_000.0);
-        let is_worse = |own, past: Tally, peers| {
-            excess_of_setbacks(&[(own, past)], peers, past.records).is_some()
-        };
+        let is_worse =
+            |own: Tally, past: Tally| is_unusual(surplus(own, past), own.records, past.records);
 
-        assert!(is_worse(tally(30.0, 100.0), clean, clean));
-        assert!(!is_worse(tally(30.0, 100.0), dirty, clean));
-        assert!(!is_worse(tally(30.0, 100.0), clean, dirty));
-        assert!(!is_worse(tally(30.0, 100.0), tally(0.0, 5.0), clean));
-        assert!(!is_worse(tally(2.0, 2.0), clean, clean));
-        assert!(!is_worse(tally(100.0, 10_000.0), clean, clean));
+        assert!(is_worse(tally(30.0, 100.0), clean));
+        assert!(!is_worse(tally(30.0, 100.0), dirty));
+        assert!(!is_worse(tally(30.0, 100.0), tally(0.0, 5.0)));
+        assert!(!is_worse(tally(2.0, 2.0), clean));
+        assert!(!is_worse(tally(20.0, 10_000.0), clean));
     }
 
     #[test]

@@ -19,24 +19,20 @@ pub(super) struct Score {
     pub(super) last_lost_trial: Option<(ClusterTime, Trial)>,
     /// Its time without a concern.
     pub(super) calm_ms: u64,
-    /// Since when it has had too many setbacks, and its present counts.
-    pub(super) excess: Option<(ClusterTime, Tally)>,
-    /// While it is new: its own counts, and those of the settled members.
-    partitions: BTreeMap<Partition, Tally>,
-    peers: Tally,
+    /// Whether it had lost a trial before the last one that it lost began. An outage can end during one trial.
+    pub(super) has_relapsed: bool,
+    /// Its samples since it last lost a trial.
+    pub(super) sample_count: u32,
+    /// Its counts while it is new.
+    partitions: Tallies,
 }
 
-/// The counts of settled members for each partition. They fade only while further ones arrive.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Past {
-    pub(super) partitions: BTreeMap<Partition, Tally>,
-    /// What has arrived since the last check.
-    pub(super) latest: Tally,
-}
+/// Counts for each partition. Those of the settled members are the *past*, and fade only while further ones arrive.
+pub(super) type Tallies = BTreeMap<Partition, Tally>;
 
 impl Score {
     /// Adds what has happened between two reports. The counts of a settled member also go to `past`.
-    pub(super) fn add(&mut self, reports: [&HandlerReport; 2], is_new: bool, past: &mut Past) {
+    pub(super) fn add(&mut self, reports: [&HandlerReport; 2], is_new: bool, past: &mut Tallies) {
         let [earlier, later] = reports;
         let mut sum = Tally::default();
 
@@ -44,35 +40,43 @@ impl Score {
             let Some(added) = difference(earlier.totals.get(&partition), totals) else { continue };
             sum = sum + added;
 
-            let all = if is_new { &mut self.partitions } else { &mut past.partitions };
+            let all = if is_new { &mut self.partitions } else { &mut *past };
             let kept = if is_new { 1.0 } else { gate::fading(REPORT_MS) };
             let tally = all.entry(partition).or_default();
             *tally = *tally * kept + added;
         }
 
-        if !is_new {
-            past.latest = past.latest + sum;
-        }
         // A member may report no totals.
         let handled = later.handled.saturating_sub(earlier.handled) as f64;
         self.failures.records += sum.records.max(handled);
         self.setbacks += sum.setbacks;
     }
 
-    /// Updates the comparison of a new member. A partition without a past is no evidence.
-    pub(super) fn compare(&mut self, past: &Past, now: ClusterTime) {
-        self.peers = self.peers + past.latest;
+    /// The partitions in which a new member has unusually many setbacks, the worst first. Each needs a past.
+    pub(super) fn unusual_partitions(&self, past: &Tallies) -> Vec<Partition> {
         if self.setbacks <= 0.0 {
-            return;
+            return Vec::new();
         }
 
-        let pair = |(at, own): (&Partition, &Tally)| Some((*own, *past.partitions.get(at)?));
-        let pairs = Vec::from_iter(self.partitions.iter().filter_map(pair));
-        let past_record_count = past.partitions.values().map(|tally| tally.records).sum();
+        let mut surpluses = Vec::new();
+        let mut record_count = 0.0;
+        for (partition, own) in &self.partitions {
+            let Some(usual) = past.get(partition) else { continue };
+            surpluses.push((*partition, gate::surplus(*own, *usual)));
+            record_count += own.records;
+        }
 
-        let since = self.excess.map_or(now, |(since, _)| since);
-        let excess = gate::excess_of_setbacks(&pairs, self.peers, past_record_count);
-        self.excess = excess.map(|own| (since, own));
+        let total = surpluses.iter().map(|(_, surplus)| surplus).sum();
+        let past_record_count = past.values().map(|tally| tally.records).sum();
+        let is_unusual = gate::is_unusual(total, record_count, past_record_count);
+        surpluses.retain(|(_, surplus)| is_unusual && *surplus > 0.0);
+        surpluses.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+        surpluses.into_iter().map(|(partition, _)| partition).collect()
+    }
+
+    /// Whether a lost trial still counts against the member.
+    pub(super) const fn has_lost(&self) -> bool {
+        self.last_lost_trial.is_some() && rounded(self.failures.lost_trials) > 0
     }
 
     /// Ages the counts of a settled member.
@@ -82,7 +86,6 @@ impl Score {
             *count *= gate::fading(elapsed_ms);
         }
         self.partitions.clear();
-        self.excess = None;
     }
 
     /// Forgets the evidence against the member.
@@ -91,15 +94,9 @@ impl Score {
         *self = Self { failures, setbacks: self.setbacks, ..Self::default() };
     }
 
-    pub(super) fn worst_partition(&self) -> Option<Partition> {
-        let all = self.partitions.iter();
-        all.max_by(|(_, one), (_, other)| one.setbacks.total_cmp(&other.setbacks))
-            .map(|(at, _)| *at)
-    }
-
     /// The successful calls of a topic, by this member and by settled ones.
-    pub(super) fn usual(&self, topic_id: TopicId, past: &Past) -> Tally {
-        let all = past.partitions.iter().chain(&self.partitions);
+    pub(super) fn usual(&self, topic_id: TopicId, past: &Tallies) -> Tally {
+        let all = past.iter().chain(&self.partitions);
         all.filter(|(at, _)| at.topic_id == topic_id).map(|(_, tally)| *tally).sum()
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::opinion::Outcome;
+use tenure_core::opinion::{Outcome, Trial};
 use tenure_core::state::Member;
 use tenure_model::{MemberEpoch, MemberId, NextOffset, Partition};
 
@@ -17,10 +17,6 @@ pub(super) struct Stalls(pub(super) BTreeMap<Partition, Stall>);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stall {
     pub(super) record: Option<NextOffset>,
-    /// The longest time for which it has stopped a settled member.
-    pub(super) settled_ms: u64,
-    /// Whether it has failed in a trial between two settled members.
-    pub(super) is_confirmed: bool,
     /// Whether it is in the score of a member.
     pub(super) is_counted: bool,
     first_failed: Option<MemberId>,
@@ -63,6 +59,10 @@ impl Stall {
         matches!(self.opinion, Some((_, Outcome::Ignored)))
     }
 
+    pub(super) const fn has_failed(&self) -> bool {
+        self.first_failed.is_some()
+    }
+
     pub(super) fn note_failure(&mut self, name: &MemberId, member: &Member) {
         self.has_failed_twice |= self.first_failed.get_or_insert_with(|| name.clone()) != name;
         self.has_failed_on_settled |= member.is_settled();
@@ -71,10 +71,12 @@ impl Stall {
     /// Notes a trial that did not pass the record. `witness` is `None` if it has left.
     pub(super) fn note_trial(
         &mut self,
+        trial: &Trial,
         lender: &Member,
-        (name, witness): (&MemberId, Option<&Member>),
+        witness: Option<&Member>,
         outcome: Outcome,
     ) {
+        let name = &trial.witness;
         let witness = witness.filter(|_| outcome != Outcome::Abandoned);
         if self.opinion.is_none() || (witness.is_some() && !self.is_ignored()) {
             self.opinion = Some((name.clone(), outcome));
@@ -84,16 +86,14 @@ impl Stall {
             return;
         };
 
-        self.is_confirmed |=
-            outcome == Outcome::Failed && lender.is_settled() && witness.is_settled();
         self.has_older_opinion |= !witness.is_younger_than(lender);
-        self.youngest_witness = self.youngest_witness.max(Some(witness.epoch));
+        self.youngest_witness = self.youngest_witness.max(Some(witness.first_epoch()));
 
         // A release has lost its validation, and stalls at a record that the witness would end as a letter.
         // A deferral ends nothing: the rollback of a release that defers everything must not halt at a poison record.
         let would_pass =
             outcome == Outcome::Ignored || (outcome == Outcome::Rejected && lender.is_new());
-        if !would_pass {
+        if !would_pass || trial.is_rejection {
             self.note_failure(name, witness);
         }
     }
@@ -101,7 +101,7 @@ impl Stall {
     /// Whether a trial on `witness` can show something new. Each later member may run a fix.
     pub(super) fn admits(&self, lender: &Member, witness: &Member) -> bool {
         let is_untried = match witness.is_younger_than(lender) {
-            true => Some(witness.epoch) > self.youngest_witness,
+            true => Some(witness.first_epoch()) > self.youngest_witness,
             false => !self.has_older_opinion && !self.is_shared(),
         };
         is_untried && self.abandoned_count < ABANDONED_MAX

@@ -3,15 +3,17 @@
 //! | Situation                                                   | Trial                                                  |
 //! |-------------------------------------------------------------|--------------------------------------------------------|
 //! | a record has failed for 10 s, and has just failed again     | on the oldest healthy member, and then on the youngest |
+//! | a sample has failed for 3 s, and has just failed again      | on the oldest healthy member, if that is settled       |
 //! | a drained member fails at a record                          | the same, at once                                      |
 //! | a member has been behind and much slower for a minute       | of its slowest partition                               |
 //!
 //! An older witness that does not succeed ends the trial, with an objection in the release. A younger one may run a fix,
-//! and has an ordinary grant.
+//! and has an ordinary grant unless the lender rejects the record.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tenure_core::State;
 use tenure_core::opinion::{Finding, Outcome, Trial};
 use tenure_core::state::{Group, Member};
 use tenure_model::{ClusterTime, MemberId, Partition};
@@ -37,6 +39,7 @@ pub(super) struct Judge<'a> {
     evidence: &'a Evidence,
     group: &'a Group,
     now: ClusterTime,
+    tries_rejections: bool,
     /// The members that can give a second opinion, oldest first.
     witnesses: Vec<(&'a MemberId, &'a MemberEvidence)>,
     /// The partitions that the findings so far send to each of them.
@@ -44,11 +47,17 @@ pub(super) struct Judge<'a> {
 }
 
 impl<'a> Judge<'a> {
-    pub(super) fn new(evidence: &'a Evidence, group: &'a Group, now: ClusterTime) -> Self {
+    pub(super) fn new(
+        evidence: &'a Evidence,
+        group: &'a Group,
+        state: &State,
+        now: ClusterTime,
+    ) -> Self {
         let is_needed = (evidence.members.values())
             .any(|member| !member.failures.is_empty() || member.pace.slow_since.is_some());
         let witnesses = if is_needed { witnesses(evidence, group) } else { Vec::new() };
-        Self { evidence, group, now, witnesses, gains: BTreeMap::new() }
+        let tries_rejections = state.tries_rejections();
+        Self { evidence, group, now, tries_rejections, witnesses, gains: BTreeMap::new() }
     }
 
     /// The findings that are due for one member.
@@ -96,7 +105,7 @@ impl<'a> Judge<'a> {
 
     /// The result of a running trial, once it has one.
     fn outcome(&self, lender: &MemberId, trial: &Trial) -> Option<Outcome> {
-        let Trial { partition, record, witness } = trial;
+        let Trial { partition, record, witness, .. } = trial;
         let progress = self.evidence.trials.get(partition)?;
         let Some(state) = self.group.partitions.get(partition) else {
             return Some(Outcome::Abandoned);
@@ -190,7 +199,8 @@ impl<'a> Judge<'a> {
             }
 
             let record = Some(failure.record?);
-            trials.push(Trial { partition, record, witness: witness.clone() });
+            let is_rejection = failure.is_rejection && self.tries_rejections;
+            trials.push(Trial { partition, record, witness: witness.clone(), is_rejection });
         }
 
         *self.gains.entry(witness).or_default() += unit.len();
@@ -208,7 +218,7 @@ impl<'a> Judge<'a> {
 
         let (witness, _) = (self.able(name, partition))
             .find(|(_, other)| !other.pace.is_behind && other.pace.slowness.is_none())?;
-        Some(Trial { partition, record: None, witness: witness.clone() })
+        Some(Trial { partition, record: None, witness: witness.clone(), is_rejection: false })
     }
 
     /// The member for the next trial of the unit of `partition`.
@@ -225,15 +235,18 @@ impl<'a> Judge<'a> {
             Vec::from_iter(self.group.units().unit(partition).into_iter().filter_map(stall_of));
 
         let able = self.able(name, partition).map(|(other, _)| (other, &self.group.members[other]));
-        let untried =
-            able.filter(|(_, record)| stalls.iter().all(|one| one.admits(lender, record)));
+        let is_sample = member.failures.get(&partition).is_some_and(|failure| failure.is_sample);
+        let untried = able.filter(|(_, record)| {
+            (record.is_settled() || !is_sample)
+                && stalls.iter().all(|one| one.admits(lender, record))
+        });
 
         // The oldest member is the least likely to run the same release, and then the youngest. A drain spreads out.
         let chosen = untried.min_by_key(|(other, record)| {
             let is_younger = record.is_younger_than(lender);
             let count = self.group.planned_count(other) as usize + self.gain(other);
             let burden = is_drain.then_some((record.is_new(), count));
-            (is_younger, burden, is_younger.then_some(Reverse(record.epoch)))
+            (is_younger, burden, is_younger.then_some(Reverse(record.first_epoch())))
         });
         chosen.map(|(other, _)| other)
     }
@@ -275,6 +288,6 @@ fn witnesses<'a>(
         return Vec::new();
     }
 
-    witnesses.sort_by_key(|(name, _)| group.members[*name].epoch);
+    witnesses.sort_by_key(|(name, _)| group.members[*name].first_epoch());
     witnesses
 }

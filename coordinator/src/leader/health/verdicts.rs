@@ -2,8 +2,7 @@
 //!
 //! | Situation                                                              | Finding           |
 //! |------------------------------------------------------------------------|-------------------|
-//! | a new member has passed a record that stopped a settled one            | accepted          |
-//! | a member does clearly worse, and a healthy settled one exists          | drained           |
+//! | a member keeps losing trials, or is new and hangs                      | drained           |
 //! | a partition was much faster elsewhere, and its lender is still slow    | drained           |
 //! | the probation is over                                                  | retested          |
 //! | two minutes without a concern                                          | cleared, settled  |
@@ -15,8 +14,7 @@ use tenure_core::state::{Group, Member};
 use tenure_model::{ClusterTime, GroupId, MemberId};
 
 use super::evidence::{Evidence, MemberEvidence};
-use super::gate::{self, CONFIRM_MS, FailureCounts, PROOF_RECORDS, SETTLE_MS, STUCK_MS};
-use super::score::rounded;
+use super::gate::{self, FailureCounts, PROOF_RECORDS, SETTLE_MS, STUCK_MS};
 use crate::leader::concern::probation_ms;
 use crate::naming::{accept_command, partition_name, verdict_text};
 
@@ -30,9 +28,6 @@ impl Evidence {
     ) -> Option<Finding> {
         let record = group.members.get(name)?;
         let member = self.members.get(name)?;
-        if record.is_new() && member.has_fixed {
-            return Some(Finding::Accepted);
-        }
 
         let verdict = record.verdict();
         if let Some(until) = verdict.and_then(|verdict| verdict.until) {
@@ -68,7 +63,12 @@ impl Evidence {
         let member = self.members.get(name)?;
         let score = &member.score;
         let (_, healthy) = self.healthy_settled.iter().find(|(_, other)| other != name)?;
-        let compared = |partition| Trial { partition, record: None, witness: healthy.clone() };
+        let compared = |partition| Trial {
+            partition,
+            record: None,
+            witness: healthy.clone(),
+            is_rejection: false,
+        };
 
         if is_new && member.is_hung {
             return Some((compared(*member.calls.keys().next()?), Some(Symptom::Hang)));
@@ -88,20 +88,20 @@ impl Evidence {
             return Some((compared(partition), Some(Symptom::Hang)));
         }
 
-        if let Some((_, own)) = score.excess.filter(|(since, _)| now.since(*since) >= CONFIRM_MS) {
-            let count = rounded(own.setbacks);
-            let symptom = Symptom::Setbacks { count, record_count: rounded(own.records) };
-            return Some((compared(score.worst_partition()?), Some(symptom)));
-        }
-
         // A member that runs one call at a time loses one trial for each deadline, and that count would fade too fast.
         let (lost_at, trial) = score.last_lost_trial.as_ref()?;
         if member.is_hung && member.handled_at < Some(*lost_at) {
             return Some((trial.clone(), None));
         }
 
+        // An outage may have ended before the witness's attempt. Any member can reject again, so that needs a further trial.
+        let mut lasting = self.own_failures(member).filter(|(_, failure)| failure.is_lasting(now));
+        let fails_again = score.has_relapsed
+            || (!trial.is_rejection && lasting.any(|(_, failure)| failure.failed_at > *lost_at));
+
         let settled = self.failures_of_settled(name, group);
-        gate::fails_more(score.failures, is_new, settled).then(|| (trial.clone(), None))
+        let fails_more = gate::fails_more(score.failures, is_new, settled);
+        (fails_more && fails_again).then(|| (trial.clone(), None))
     }
 
     fn failures_of_settled(&self, except: &MemberId, group: &Group) -> FailureCounts {
@@ -125,7 +125,7 @@ impl Evidence {
         let is_standby = group.planned_count(name) == 0 && group.target_epoch == group.epoch;
         let is_proven = |member: &MemberEvidence| {
             let has_worked = match record.is_new() {
-                true => member.score.has_enough_records() && member.score.excess.is_none(),
+                true => member.score.has_enough_records() && member.sampled.is_none(),
                 false => member.score.failures.records > 0.0 || is_standby,
             };
             has_worked && !self.is_suspect(record, member, now)
@@ -172,6 +172,9 @@ impl Evidence {
     ) -> Option<String> {
         let (_, record) = state.member(id, name).ok()?;
         let member = self.members.get(name)?;
+        if let Some(problem) = &member.topic_problem {
+            return Some(problem.clone());
+        }
         let (healthy_since, _) = self.healthy_settled.first()?;
 
         // The third process of a crashing release gets no partition, and would otherwise look healthy.
@@ -185,7 +188,7 @@ impl Evidence {
             own.filter(|(_, failure)| failure.failed_at > *healthy_since).map(|(at, _)| *at);
         let lent = record.loans().filter(|(at, loan)| {
             let stall = self.stalls.0.get(at).filter(|stall| stall.record == loan.record);
-            stall.is_some_and(|stall| !stall.is_shared())
+            !loan.is_rejection && stall.is_some_and(|stall| !stall.is_shared())
         });
 
         // The partition returns after a lost trial, and its next record needs some time to fail.

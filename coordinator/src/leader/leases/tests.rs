@@ -32,6 +32,7 @@ fn record(silent_until: Option<ClusterTime>) -> Member {
         standing: None,
         drain_ms: None,
         selection_id: None,
+        inherited_epoch: None,
         continues: false,
         weight: 1,
         secret: tenure_model::SecretHash::default(),

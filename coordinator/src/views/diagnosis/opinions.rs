@@ -178,7 +178,7 @@ impl Known<'_> {
         let difference = self.difference(name, &trial.witness);
 
         match trial.record {
-            _ if verdict.symptom.is_some() => {
+            _ if verdict.symptom.is_some() || trial.is_rejection => {
                 verdict_text(self.state, self.id, name, verdict) + &difference
             }
             Some(record) => format!(

@@ -79,6 +79,12 @@ impl Known<'_> {
             |member: &Member| member.selection_id.is_some_and(|id| selections.contains(&id));
         let later = self.group.members.iter().filter(|(_, one)| self.group.may_succeed(one, owner));
         let successors = Vec::from_iter(later.filter(|(_, member)| selects(member)));
+        let mut awaited = self.group.awaited_successors(owner, self.state.time);
+        if successors.is_empty() && awaited.any(|id| selections.contains(&id)) {
+            return Some(
+                "restart the lost member with that handler, or wait two minutes".to_owned(),
+            );
+        }
         let Some((first, _)) = successors.first() else {
             return Some(
                 "deploy a release with that handler, or one that keeps dead letters".to_owned(),

@@ -70,6 +70,7 @@ fn member() -> Member {
         standing: None,
         drain_ms: None,
         selection_id: None,
+        inherited_epoch: None,
         continues: false,
         weight: 1,
         secret: SecretHash([0; 32]),
@@ -189,7 +190,8 @@ impl Scene {
     }
 
     fn judge(&mut self, record: Option<NextOffset>) {
-        let evidence = Trial { partition: partition(), record, witness: name("bob") };
+        let evidence =
+            Trial { partition: partition(), record, witness: name("bob"), is_rejection: false };
         let verdict =
             Some(Verdict { evidence, count: 1, until: Some(ClusterTime(300_000)), symptom: None });
         self.ann().standing = Some(Arc::new(Standing { verdict, ..Standing::default() }));

@@ -40,7 +40,13 @@ fn new_members_stand_beside_the_settled_ones_until_they_are_accepted() {
     for text in ["Halted", "Version 2: 1 new member", "Version 1: 1 settled member", ERROR] {
         browser.shows("#rollout", text);
     }
-    pipeline.why_shows("is drained");
+
+    // A verdict needs a further failure after the first trial.
+    let why_under_load = || {
+        (0..4).for_each(|index| pipeline.produce(index, &["1"]));
+        pipeline.why("@")
+    };
+    eventually(why_under_load, |why| why.contains("is drained"));
     browser.check_layouts("rollout");
 
     browser.act("#rollout", "Accept release");

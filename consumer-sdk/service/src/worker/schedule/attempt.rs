@@ -21,6 +21,7 @@ use crate::route::rejection::Fate;
 use crate::turns::{Turn, TurnKind};
 use crate::worker::batch::{Cut, Cutter};
 use crate::worker::failure::{Failure, is_rejected, stop};
+use crate::worker::new_types::Awaited;
 use crate::worker::{Context, letters, watchdog};
 
 /// How often an owner without a coordinator reads its fence before a step.
@@ -165,7 +166,13 @@ impl<X: Transaction> Attempts<'_, X> {
             .lease
             .check()
             .map_err(|ended| Outcome::Fatal(SinkError::from(ended).into()))?;
-        context.new_types.lock().protect(item).map_err(|awaited| Outcome::Fatal(awaited.into()))?;
+        context.new_types.lock().protect(item).map_err(|awaited| match &awaited {
+            Awaited::Type(_) => Outcome::Fatal(awaited.into()),
+            Awaited::Opinion(record) => Outcome::Failed(
+                Culprit::Record,
+                HandlerError::failed_at(record, awaited.to_string()).into(),
+            ),
+        })?;
 
         let Some(fate) = item.fate() else { return Ok(()) };
         if item.record().is_trial() {

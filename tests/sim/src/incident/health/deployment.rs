@@ -122,7 +122,8 @@ impl Deployment {
             }
         }
 
-        if self.pods.iter().any(|pod| !pod.is_failing) {
+        let has_other_deployment = truth.running.len() > self.pods.len();
+        if has_other_deployment || self.pods.iter().any(|pod| !pod.is_failing) {
             self.any_ready_ms = now_ms;
         }
         truth.facts.all_unready_ms = truth.facts.all_unready_ms.max(now_ms - self.any_ready_ms);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_coordinator::parts::verify;
+use tenure_model::limits::STREAK_ERROR;
 use tenure_model::{NextOffset, Partition};
 use tenure_proto::v1;
 use tenure_sdk::Backoff;
@@ -14,7 +15,7 @@ use tenure_sdk::partition::{
 };
 use tenure_sdk::report::times::{HandlerTimes, Spent};
 use tenure_sdk::report::totals::Totals;
-use tenure_sdk::rollout::{AwaitedType, EventTypes, Ruling};
+use tenure_sdk::rollout::{AwaitedType, Rollout, Ruling};
 use tenure_sdk::session::Progress;
 use tenure_sdk::session::machine::{Act, Granted, Status};
 
@@ -34,7 +35,7 @@ pub(super) struct Shared {
     pub(super) times: HandlerTimes,
     pub(super) handled: u64,
     pub(super) totals: Totals,
-    pub(super) types: Arc<EventTypes>,
+    pub(super) rollout: Rollout,
     /// False for a member of 0.1.6 or earlier.
     pub(super) is_current: bool,
     pub(super) turn: Turn,
@@ -64,8 +65,8 @@ pub(super) struct Grant {
 
 impl Shared {
     pub(super) fn new(process: Process, is_current: bool) -> Self {
-        let (acts, times, totals, types, turn, streaks) = Default::default();
-        Self { process, acts, times, handled: 0, totals, types, is_current, turn, streaks }
+        let (acts, times, totals, rollout, turn, streaks) = Default::default();
+        Self { process, acts, times, handled: 0, totals, rollout, is_current, turn, streaks }
     }
 
     fn count(&mut self, partition: Partition, attempt: Attempt, cost_ms: u64) {
@@ -309,13 +310,13 @@ impl Grant {
         shared: &Shared,
         truth: &Truth,
     ) -> Option<Attempt> {
-        let selections = &shared.types.selections;
+        let selections = &shared.rollout.types.selections;
         let matches = |id| Some(selections[&id].contains(record.kind));
         let adds = |from, to| selections[&to].chars().any(|kind| !selections[&from].contains(kind));
         let can_keep = truth.script.rollout.is_some_and(|rollout| rollout.keeps_letters);
 
         self.awaited = None;
-        match shared.types.rule(matches, adds, can_keep) {
+        match shared.rollout.types.rule(matches, adds, can_keep) {
             Ruling::Pass => Some(Attempt::Unselected),
             Ruling::KeepAdded(_) | Ruling::KeepDropped(_) => Some(Attempt::Kept),
             Ruling::Wait(selections) => {
@@ -346,11 +347,16 @@ impl Grant {
         let first_streak = if is_doubted { STREAK_MAX } else { 0 };
         let streak = known.map_or(first_streak, |(streak, _)| *streak);
 
+        let is_sampled = shared.is_current && shared.rollout.samples(self.granted.epoch);
+
         let error = "failed".to_owned();
         let end = match attempt {
             Attempt::Failed => HandlerEnd::Failed { error, record: None },
+            Attempt::Rejected | Attempt::Deferred if is_sampled => {
+                HandlerEnd::Failed { error, record: Some(offset(at)) }
+            }
             Attempt::Rejected if streak >= STREAK_MAX => {
-                let error = format!("stopped after {streak} dead letters in a row");
+                let error = format!("stopped after {streak} {STREAK_ERROR}");
                 HandlerEnd::Failed { error, record: Some(offset(at)) }
             }
             Attempt::DatabaseError => {

@@ -86,7 +86,7 @@ impl Replica {
         let Some(session) = self.session.as_ref().filter(|session| !session.has_ended()) else {
             return;
         };
-        self.shared.types.clone_from(&session.rollout().types);
+        self.shared.rollout.clone_from(session.rollout());
 
         for grant in self.grants.values_mut() {
             grant.step(&mut self.shared, node, truth);

@@ -63,7 +63,7 @@ pub enum Noise {
     Import,
     /// From some point on, half of the attempts in one partition are deferred, whatever their record.
     Throttled,
-    /// From some point on, all records of one partition are invalid.
+    /// From some point on, all records of one of twelve partitions are invalid.
     Garbage,
 }
 
@@ -265,7 +265,9 @@ impl Rollout {
             Noise::DeferredOutages if self.is_in_window(now_ms) => Attempt::Deferred,
             Noise::Import if is_imported && record.noise_lot < 400 => Attempt::Rejected,
             Noise::Throttled if is_victim && rng.chance(50) => Attempt::Deferred,
-            Noise::Garbage if is_victim => Attempt::Rejected,
+            Noise::Garbage if is_after_event && u64::from(index) == self.seed % 12 => {
+                Attempt::Rejected
+            }
             _ if record.noise_lot < self.invalid => Attempt::Rejected,
             _ => Attempt::Handled,
         }

@@ -38,6 +38,7 @@ record Call(
       RawRecord record,
       int attempt,
       boolean isTrial,
+      boolean isSampled,
       String resource,
       long epoch,
       @Nullable String token,
@@ -142,6 +143,7 @@ record Call(
     return new Entry(
         Records.read(in),
         in.integer(),
+        in.flag(),
         in.flag(),
         in.text(),
         in.wide(),

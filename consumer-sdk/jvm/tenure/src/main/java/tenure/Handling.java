@@ -33,6 +33,11 @@ abstract class Handling {
     return Objects.requireNonNull(running).entries().get(0).isTrial();
   }
 
+  /** As {@link Service#isSampled}. */
+  boolean isSampled() {
+    return Objects.requireNonNull(running).entries().stream().anyMatch(Call.Entry::isSampled);
+  }
+
   /** As {@link Service#noteAbsorbed}. */
   void noteAbsorbed(RawRecord record, String error) {
     Objects.requireNonNull(running).noteAbsorbed(record, error);

@@ -372,6 +372,16 @@ public final class Service implements AutoCloseable {
   }
 
   /**
+   * Returns whether a failure of the running handler is to be tried on another member. A framework
+   * must then pass it to Tenure.
+   *
+   * @throws TenureException unless a handler runs on this thread
+   */
+  public static boolean isSampled() {
+    return Handling.current().isSampled();
+  }
+
+  /**
    * Reports that a framework's error handler has absorbed the failure of a record. In a rollout, it
    * counts as rejected if the running call commits, and as deferred otherwise.
    *

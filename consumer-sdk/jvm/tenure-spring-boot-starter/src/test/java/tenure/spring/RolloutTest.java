@@ -69,14 +69,27 @@ class RolloutTest extends World {
     awaitCommitted(2 * ORDERS.length);
     var bad = run(Bad.class, kind);
 
-    sendTo(awaitOwners(2), ORDERS);
+    awaitOwners(2);
+
+    // The first failures only start the samples.
+    var sentCount = 2 * ORDERS.length;
+    while (!halt(bad).contains("it rejected or deferred")) {
+      assertThat(sentCount).as("records without a verdict").isLessThan(400);
+      sendTo(0, "order");
+      sendTo(1, "order");
+      sentCount += 2;
+      Thread.sleep(500);
+    }
 
     await(() -> health(bad, "tenureRollout"), "OUT_OF_SERVICE");
-    assertThat(bad.getBean(TenureServices.class).rolloutHalts().get(name))
-        .contains("it rejected or deferred", "--accept-release");
+    assertThat(halt(bad)).contains("--accept-release");
     assertThat(health(bad, "tenure")).isEqualTo("UP");
     assertThat(health(good, "tenureRollout")).isEqualTo("UP");
-    awaitCommitted(3 * ORDERS.length);
+    awaitCommitted(sentCount);
+  }
+
+  private String halt(ApplicationContext context) {
+    return context.getBean(TenureServices.class).rolloutHalts().getOrDefault(name, "");
   }
 
   private ApplicationContext run(Class<?> listener, String kind) {

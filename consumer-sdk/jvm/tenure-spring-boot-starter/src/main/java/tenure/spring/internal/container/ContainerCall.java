@@ -36,6 +36,7 @@ import tenure.spring.internal.transaction.OtherConnections;
  *   <tr><td>Of a {@code @TenureListener}<td>A dead letter for {@code rejectOn}; otherwise a retry
  *   <tr><td>After a {@code nack}<td>The record comes again after the delay
  *   <tr><td>In a trial<td>The partition returns to the member that failed first
+ *   <tr><td>That a rollout samples<td>Tenure retries, and tries the record on a settled member
  *   <tr><td>That Spring Kafka would not have had<td>Tenure splits the batch, or retries
  *   <tr><td>Without an error handler<td>A dead letter for invalid data; otherwise Tenure retries
  *   <tr><td>Of several records<td>Tenure splits the batch
@@ -56,6 +57,7 @@ public final class ContainerCall {
   private final Optional<FencedTransaction> fenced;
   private final CallTransaction transaction;
   private final boolean isTrial = Service.isTrial();
+  private final boolean isSampled = Service.isSampled();
   private final CallAcknowledgment acknowledgment;
   private final Delivery delivery;
   private final Sends sends;
@@ -167,7 +169,10 @@ public final class ContainerCall {
   }
 
   private boolean isDecided(Exception error) {
-    return isTrial || acknowledgment.nacked().isPresent() || verdict(error).isPresent();
+    return isTrial
+        || isSampled
+        || acknowledgment.nacked().isPresent()
+        || verdict(error).isPresent();
   }
 
   /** Returns the exception that goes straight to Tenure, past every error handler and a nack. */
@@ -311,6 +316,10 @@ public final class ContainerCall {
       return transaction.refusal(
           "nack within a batch needs a rollback, and the group has no database; use a record"
               + " listener, or throw an exception to have the whole batch retried");
+    }
+
+    if (isSampled) {
+      return new IllegalStateException("the record waits for a second opinion: " + reason);
     }
 
     noteAbsorbed(inputs.subList(0, 1), reason);

@@ -126,8 +126,10 @@ impl TypeTracker {
             .partitions
             .iter()
             .filter(|(_, state)| state.former_owner.is_some() && !state.is_stopped());
+        // The first member of a group whose owners are all cut off has no target yet.
+        let is_planned = |at| group.target.get(at).is_some() || group.target_epoch < group.epoch;
         group.members.iter().any(is_unaware)
-            || unfenced.any(|(at, _)| group.may_own(name, *at) && group.target.get(at).is_some())
+            || unfenced.any(|(at, _)| group.may_own(name, *at) && is_planned(at))
     }
 }
 

@@ -80,3 +80,15 @@ async fn put_that_is_on_its_way_cannot_land_after_it_was_given_up() {
     owner.write(2).await.unwrap();
     owner.assert_rows(3).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn missing_bucket_is_named_instead_of_a_lost_race() {
+    let server = S3Server::start(Puts::Atomic).await;
+    let store = server.client_of_missing_bucket(TIMEOUT);
+    let sink = ObjectStoreSink::new(store, Swing::Update, ObjectStoreSettings::default()).unwrap();
+
+    let refused = sink.register(&grant("ann", 0, Epoch::FIRST)).await.map(drop);
+
+    let Err(SinkError::Misconfigured(why)) = refused else { panic!("{refused:?}") };
+    assert!(why.contains("the bucket does not exist"), "{why}");
+}

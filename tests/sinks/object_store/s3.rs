@@ -101,6 +101,10 @@ impl S3Server {
     pub(crate) fn client(&self, timeout: Duration) -> Arc<dyn ObjectStore> {
         client_of(self.port, BUCKET, timeout)
     }
+
+    pub(crate) fn client_of_missing_bucket(&self, timeout: Duration) -> Arc<dyn ObjectStore> {
+        client_of(self.port, "missing", timeout)
+    }
 }
 
 pub(crate) fn file_count(folder: &Path) -> usize {
@@ -146,6 +150,11 @@ impl State {
     }
 
     async fn perform(&self, request: hyper::Request<Body>) -> HttpResponse {
+        // `s3s-fs` would create the bucket's directory.
+        if !request.uri().path().starts_with(&format!("/{BUCKET}")) {
+            return Response::builder().status(StatusCode::NOT_FOUND).body(Body::empty()).unwrap();
+        }
+
         let is_put = request.method() == Method::PUT;
         let is_manifest = is_put && request.uri().path().ends_with("manifest.json");
         if let Ok(status) = StatusCode::from_u16(self.faults.data_status.load(Ordering::SeqCst))

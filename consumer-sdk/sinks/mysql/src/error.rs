@@ -9,15 +9,15 @@ use sqlx::mysql::MySqlDatabaseError;
 use tenure_sdk::sink::{ErrorClass, LOGIN_FAILED, Recorder, SinkError};
 
 /// Numbers of what may pass.
-const PASSING: [u16; 28] = [
+const PASSING: [u16; 29] = [
     1021, 1037, 1038, 1040, 1041, 1047, 1053, 1114, 1158, 1159, 1160, 1161, 1180, 1181, 1203, 1205,
-    1206, 1213, 1226, 1317, 1412, 1615, 1927, 1969, 3024, 3101, 3572, 4031,
+    1206, 1213, 1226, 1317, 1412, 1615, 1927, 1969, 3024, 3032, 3101, 3572, 4031,
 ];
 
 const READ_ONLY: [u16; 3] = [1290, 1792, 1836];
 
 /// Numbers of what the data does, beside what its SQLSTATE says.
-const OF_DATA: [u16; 9] = [1118, 1153, 1242, 1265, 1366, 1390, 3819, 3988, 4025];
+const OF_DATA: [u16; 10] = [1118, 1153, 1242, 1265, 1366, 1390, 1525, 3819, 3988, 4025];
 
 /// Faults of the schema that have a SQLSTATE of the data: an exhausted `AUTO_INCREMENT`, an ambiguous column.
 const OF_SCHEMA: [u16; 2] = [167, 1052];
@@ -26,8 +26,8 @@ const OF_SCHEMA: [u16; 2] = [167, 1052];
 ///
 /// | Number | Meaning |
 /// |---|---|
-/// | 1205 (lock wait), 1213 (deadlock), 1969, 3024 (statement took too long), 1317, 1927, 4031 (ended by the server), 1040, 1203, 1226 (too many connections), 1053 (shutdown), 1021, 1037, 1038, 1041, 1114, 1206 (out of something), 1047, 3101 (cluster), 1290, 1792, 1836 (read-only), 1412, 1615, 3572, 1180, 1181, 1158 to 1161; no number: the connection broke | `Transient` |
-/// | SQLSTATE 22xxx, 23xxx, 45000; 1153 (packet too large), 1390 (too many parameters), 1118, 1242, 1265, 1366, 3819, 3988, 4025 | `Rejected` |
+/// | 1205 (lock wait), 1213 (deadlock), 1969, 3024 (statement took too long), 1317, 1927, 4031 (ended by the server), 1040, 1203, 1226 (too many connections), 1053 (shutdown), 3032 (offline mode), 1021, 1037, 1038, 1041, 1114, 1206 (out of something), 1047, 3101 (cluster), 1290, 1792, 1836 (read-only), 1412, 1615, 3572, 1180, 1181, 1158 to 1161; no number: the connection broke | `Transient` |
+/// | SQLSTATE 22xxx, 23xxx, 45000; 1153 (packet too large), 1390 (too many parameters), 1525 (invalid date), 1118, 1242, 1265, 1366, 3819, 3988, 4025 | `Rejected` |
 /// | everything else: 1146 (no such table), 1054, 1064, 1044, 1045, 1142, 1305, 1364 (a column without a default), 167, 1052 | `Misconfigured` |
 #[must_use]
 pub fn classify(error: Error) -> SinkError {
@@ -181,6 +181,8 @@ mod tests {
             (1205, "HY000", Meaning::Transient),
             (1213, "40001", Meaning::Transient),
             (1969, "70100", Meaning::Transient),
+            (3032, "HY000", Meaning::Transient),
+            (1525, "HY000", Meaning::Rejected),
             (1062, "23000", Meaning::Rejected),
             (1406, "22001", Meaning::Rejected),
             (3988, "HY000", Meaning::Rejected),

@@ -150,9 +150,14 @@ impl Pivot {
             Fencing::On => mode,
             Fencing::Off => PutMode::Overwrite,
         };
+        let replaces = matches!(mode, PutMode::Update(_));
         let options = PutOptions { mode, ..PutOptions::default() };
         match self.store.put_opts(path, PutPayload::from(bytes), options).await {
             Ok(_) => Ok(true),
+            // A put that expects no object can only miss its bucket.
+            Err(error @ Error::NotFound { .. }) if !replaces => Err(SinkError::Misconfigured(
+                format!("the bucket does not exist: check its name, or create it: {error}"),
+            )),
             Err(
                 Error::AlreadyExists { .. } | Error::Precondition { .. } | Error::NotFound { .. },
             ) => Ok(false),

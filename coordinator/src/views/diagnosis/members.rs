@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use tenure_core::deadline::Deadline;
 use tenure_core::intent::{IntentId, Scope};
 use tenure_core::state::Member;
+use tenure_model::limits::SUBSCRIPTION_TOPICS_MAX;
 use tenure_model::{MemberId, TopicId};
 
 use super::{Diagnosis, Known, Problem, seconds};
@@ -36,6 +37,24 @@ impl Known<'_> {
             Problem::TopicAwaited,
             format!("{} waits for topics that no member has found: {}", self.id, names.join(", ")),
             "create them, or check their names and the permission to describe them",
+        ))
+    }
+
+    /// A member whose pattern has filled its subscription skips the further matches.
+    pub(super) fn of_topic_limit(&self) -> Option<Diagnosis> {
+        if self.group.patterns.is_empty() {
+            return None;
+        }
+
+        let mut members = self.group.members.iter();
+        let (name, _) =
+            members.find(|(_, member)| member.topics.len() >= SUBSCRIPTION_TOPICS_MAX)?;
+        Some(Diagnosis::new(
+            Problem::TooManyTopics,
+            format!(
+                "{name} has reached the limit of {SUBSCRIPTION_TOPICS_MAX} topics, so further topics of its patterns are not read"
+            ),
+            "divide the topics among several groups, or delete unused ones; its log names those that it skips",
         ))
     }
 

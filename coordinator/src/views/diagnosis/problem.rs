@@ -54,6 +54,7 @@ problems! {
     AllFull = "all-full",
     UnitIncomplete = "unit-incomplete",
     TopicNotFound = "topic-not-found",
+    TooManyTopics = "too-many-topics",
     NoProgress = "no-progress",
     RolloutHalted = "rollout-halted",
     DeadLetters = "dead-letters",

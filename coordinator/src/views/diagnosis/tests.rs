@@ -952,6 +952,14 @@ const CASES: &[Case] = &[
         "billing waits for topics that no member has found: refunds",
     ),
     (
+        |scene| {
+            scene.group.patterns.push_back(tenure_core::command::PatternId(1));
+            scene.ann().topics.extend((1..1_000).map(|n| format!("orders-{n}").parse().unwrap()));
+        },
+        Problem::TooManyTopics,
+        "ann has reached the limit of 1000 topics",
+    ),
+    (
         |scene| scene.held.error = "slow".to_owned(),
         Problem::ErrorReported,
         "ann runs orders/0 and reports an error: slow",

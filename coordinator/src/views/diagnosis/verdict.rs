@@ -41,6 +41,7 @@ impl Known<'_> {
             [self.of_skips(), self.of_unserved_rows(), self.of_forgotten()].into_iter().flatten(),
         );
         all.extend(self.of_awaited_topics());
+        all.extend(self.of_topic_limit());
         all.extend(self.of_unprotected_types());
         all.extend(self.of_removed_letters());
         all.extend(self.of_retried_letters().or_else(|| self.of_stored_letters()));

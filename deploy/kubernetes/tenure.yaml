@@ -1,5 +1,5 @@
-# A coordinator of three nodes that trusts its network. deploy/kubernetes/render-manifest generates it from the chart.
-# Set "image" below, then run: kubectl apply -f deploy/kubernetes/tenure.yaml
+# A coordinator of three nodes with TLS. deploy/kubernetes/render-manifest generates it from the chart.
+# Follow "Without Helm" in docs/operate/kubernetes.md, which creates the certificates.
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -33,8 +33,10 @@ data:
     data_dir = "/var/lib/tenure/node"
     client_listen = "0.0.0.0:7400"
     raft_listen = "0.0.0.0:7401"
-    # Any client that reaches the pods has full control.
-    trust_network = true
+    authority_file = "/etc/tenure-tls/${POD_NAME}/ca.crt"
+    certificate_file = "/etc/tenure-tls/${POD_NAME}/tls.crt"
+    key_file = "/etc/tenure-tls/${POD_NAME}/tls.key"
+    access_file = "/etc/tenure-tls/access.toml"
     start = "bootstrap"
     # The names of the Service, for the web UI and metrics.
     http_hosts = [
@@ -56,6 +58,35 @@ data:
     node = 3
     client_address = "tenure-2.${POD_NAMESPACE}.svc:7400"
     raft_address = "tenure-2.${POD_NAMESPACE}.svc:7401"
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: tenure-roles
+  labels: {app: tenure}
+data:
+  access.toml: cmV2b2tlZCA9IFtdCgpbW2NsaWVudF1dCm5hbWUgPSAiYWRtaW4iCnJvbGUgPSAiYWRtaW4iCmdyb3VwcyA9IFsiKiJdCnRva2VucyA9IFtdCgpbW2NsaWVudF1dCm5hbWUgPSAicHJvbWV0aGV1cyIKcm9sZSA9ICJvYnNlcnZlciIKZ3JvdXBzID0gWyIqIl0KdG9rZW5zID0gW10KCltbY2xpZW50XV0KbmFtZSA9ICJyZXBvcnRlciIKcm9sZSA9ICJyZXBvcnRlciIKZ3JvdXBzID0gWyIqIl0KdG9rZW5zID0gW10K
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: tenure
+  labels: {app: tenure}
+spec:
+  podSelector:
+    matchLabels: {app: tenure}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 7401}]
+      from:
+        - podSelector:
+            matchLabels: {app: tenure}
+    - ports: [{port: 7400}]
+      from:
+        - podSelector:
+            matchExpressions:
+              - {key: app, operator: In, values: [tenure, tenure-backup, tenure-formed, tenure-lag]}
+        - podSelector: {}
 ---
 # Host maintenance evicts one node at a time, so that a majority remains.
 apiVersion: policy/v1
@@ -159,9 +190,6 @@ spec:
     metadata:
       labels:
         app: tenure
-      annotations:
-        prometheus.io/port: "7400"
-        prometheus.io/scrape: "true"
     spec:
       serviceAccountName: tenure
       automountServiceAccountToken: false
@@ -206,6 +234,9 @@ spec:
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - name: TENURE_COORDINATORS
               value: tenure-0.$(POD_NAMESPACE).svc:7400,tenure-1.$(POD_NAMESPACE).svc:7400,tenure-2.$(POD_NAMESPACE).svc:7400
+            - {name: TENURE_AUTHORITY, value: /etc/tenure-client/ca.crt}
+            - {name: TENURE_CERTIFICATE, value: /etc/tenure-client/tls.crt}
+            - {name: TENURE_KEY, value: /etc/tenure-client/tls.key}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -236,11 +267,39 @@ spec:
             - {name: settings, mountPath: /etc/tenure, readOnly: true}
             - {name: run, mountPath: /run/tenure}
             - {name: data, mountPath: /var/lib/tenure}
+            - {name: tls, mountPath: /etc/tenure-tls, readOnly: true}
+            - {name: client, mountPath: /etc/tenure-client, readOnly: true}
       volumes:
         - name: settings
           configMap: {name: tenure}
         - name: run
           emptyDir: {}
+        # Pods share one template, so each mounts the certificates of all nodes and uses its own.
+        - name: tls
+          projected:
+            defaultMode: 0440
+            sources:
+              - secret: {name: tenure-roles}
+              - secret:
+                  name: tenure-0-tls
+                  items:
+                    - {key: ca.crt, path: tenure-0/ca.crt}
+                    - {key: tls.crt, path: tenure-0/tls.crt}
+                    - {key: tls.key, path: tenure-0/tls.key}
+              - secret:
+                  name: tenure-1-tls
+                  items:
+                    - {key: ca.crt, path: tenure-1/ca.crt}
+                    - {key: tls.crt, path: tenure-1/tls.crt}
+                    - {key: tls.key, path: tenure-1/tls.key}
+              - secret:
+                  name: tenure-2-tls
+                  items:
+                    - {key: ca.crt, path: tenure-2/ca.crt}
+                    - {key: tls.crt, path: tenure-2/tls.crt}
+                    - {key: tls.key, path: tenure-2/tls.key}
+        - name: client
+          secret: {secretName: tenure-client-admin, defaultMode: 0440}
   volumeClaimTemplates:
     - metadata:
         name: data

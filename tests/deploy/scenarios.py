@@ -407,24 +407,16 @@ def rendered_chart_forms_a_cluster_only_while_bootstrap_is_set(shop):
     shop.run(f"{template} | kubectl delete -f -")
 
 
-def plain_manifest_upgrades_that_of_the_last_release(shop):
-    path = "deploy/kubernetes/tenure.yaml"
-
-    def apply(manifest, image):
-        shop.apply(manifest.replace("cpu: 500m", "cpu: 50m"), image)
-        return shop.healthy()
+def plain_manifest_forms_a_cluster(shop):
+    manifest = (ROOT / "deploy/kubernetes/tenure.yaml").read_text()
+    secrets = f"deploy/kubernetes/make-secrets --namespace {shop.name} --nodes 1,2,3"
 
     shop.uninstall()
-    previous = shop.run(f"git -C {shlex.quote(str(ROOT))} show {LAST_RELEASE}:{path}")
-    old = apply(previous, setting("OLD_IMAGE"))
-    new = apply((ROOT / path).read_text(), setting("IMAGE"))
+    shop.run(f"{secrets} | kubectl apply --server-side -f -")
+    shop.apply(manifest.replace("cpu: 500m", "cpu: 50m"), setting("IMAGE"))
 
-    assert new["cluster_id"] == old["cluster_id"]
     addresses = [f"tenure-{pod}.{shop.name}.svc:7400" for pod in range(3)]
-    eventually(
-        lambda: [node["client_address"] for node in shop.healthy()["nodes"]],
-        lambda found: found == addresses,
-    )
+    assert [node["client_address"] for node in shop.healthy()["nodes"]] == addresses
 
 
 # The table is audited after each of these.
@@ -453,5 +445,5 @@ ALL = [
     pods_fit_a_quota_and_an_assigned_user,
     failed_installation_is_repeated_and_lost_volumes_form_no_cluster,
     rendered_chart_forms_a_cluster_only_while_bootstrap_is_set,
-    plain_manifest_upgrades_that_of_the_last_release,
+    plain_manifest_forms_a_cluster,
 ]

@@ -1,3 +1,4 @@
+{{- /* A hook, because `helm rollback` must not readmit a client that was revoked or removed since. */ -}}
 {{- if include "tenure.secured" . }}
 {{- $access := printf "revoked = %s\n" (toJson (.Values.revoked | default list)) }}
 {{- range $client, $entry := include "tenure.clients" . | fromYaml }}
@@ -6,8 +7,9 @@
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ .Release.Name }}-access
+  name: {{ .Release.Name }}-roles
   labels: {app: {{ .Release.Name }}}
+  annotations: {helm.sh/hook: "pre-install,pre-upgrade"}
 data:
   access.toml: {{ b64enc $access }}
 {{- end }}

@@ -38,6 +38,12 @@
     {{- fail (printf "one node is not ready, and restarting another would lose the majority: wait for it, follow \"Replace a node\" %s, or set allowOutage=true" $page) }}
   {{- end }}
 
+  {{- /* These versions count the pod of a stuck rollout as unavailable, and never replace it (kubernetes#137409). */}}
+  {{- $keepsBrokenPods := semverCompare ">=1.35.0-0 <1.35.4-0" $.Capabilities.KubeVersion.Version }}
+  {{- if and (ne $old.pods (include "tenure.pods" $)) (not $settled) $degraded $keepsBrokenPods (not $.Values.allowOutage) }}
+    {{- fail "a rollout is stuck, and this version of Kubernetes will not replace its pod: upgrade with allowOutage=true and without --wait, then delete the pod that is not ready" }}
+  {{- end }}
+
   {{- $highest := 0 }}
   {{- range $old.nodes }}{{ $highest = max $highest . }}{{ end }}
   {{- $replaced := 0 }}

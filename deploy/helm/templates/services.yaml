@@ -33,7 +33,7 @@ metadata:
   name: {{ $name }}-nodes
   labels: {app: {{ $name }}, component: nodes}
   {{- /* GitOps tools ignore a change to the ConfigMap, which is a hook. They sync, and so run it, when this changes. */}}
-  annotations: {checksum/configuration: {{ pick .Values "bootstrap" "clusterDomain" "httpHosts" "nodes" | toJson | sha256sum | quote }}}
+  annotations: {checksum/configuration: {{ pick .Values "backup" "bootstrap" "clients" "clusterDomain" "httpHosts" "lagReporter" "nodes" "revoked" | toJson | sha256sum | quote }}}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

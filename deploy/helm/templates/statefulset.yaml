@@ -109,7 +109,7 @@ spec:
           projected:
             defaultMode: 0440
             sources:
-              - secret: {name: {{ $name }}-access}
+              - secret: {name: {{ $name }}-roles}
               {{- range $pod, $_ := .Values.nodes }}
               - secret:
                   name: {{ $name }}-{{ $pod }}-tls

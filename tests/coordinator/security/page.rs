@@ -47,8 +47,7 @@ fn page_leads_from_nothing_to_a_secured_cluster() {
     std::fs::write(&access, std::fs::read_to_string(&access).unwrap() + &token).unwrap();
 
     let settings = blocks("operate/deploy.md", "toml")[0].clone();
-    let settings =
-        settings.replace("trust_network = true\n", &blocks("operate/security.md", "toml")[0]);
+    assert!(!settings.contains("trust_network"), "the first example trusts no network");
     let mut nodes = Vec::new();
     for node in 1..=3 {
         let data = folder.path().join(format!("data-{node}"));

@@ -21,11 +21,39 @@ struct Namespace {
 impl Namespace {
     fn new() -> Self {
         let address = |()| format!("127.0.0.1:{}", free_port());
-        Self {
+        let namespace = Self {
             manifest: read("kubernetes/tenure.yaml"),
             directory: TempDir::new().unwrap(),
             addresses: [(); 3].map(|()| [(); 2].map(address)),
-        }
+        };
+        namespace.shell("tenure certs authority --cluster orders");
+        namespace.make_secrets("1,2,3");
+        namespace
+    }
+
+    fn shell(&self, script: &str) {
+        let mut command = Command::new("sh");
+        command.args(["-ec", script]).current_dir(&self.directory).env("PATH", search_path());
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+    }
+
+    fn make_secrets(&self, nodes: &str) {
+        let script = fs::canonicalize("../deploy/kubernetes/make-secrets").unwrap();
+        self.shell(&format!("{} --namespace shop --nodes {nodes}", script.display()));
+    }
+
+    /// Mounts the certificate of the pod and the access file.
+    fn mount_secrets(&self, volume: &str, pod: usize, id: &str) {
+        let access = self.between("access.toml: ", "\n");
+        let mount = format!("{volume}/etc/tenure-tls");
+        self.shell(&format!(
+            "mkdir -p {mount}/tenure-{pod}
+            echo {access} | base64 -d > {mount}/access.toml
+            cp certs/authority.pem {mount}/tenure-{pod}/ca.crt
+            cp certs/shop/tenure/pod-{pod}-node-{id}.pem {mount}/tenure-{pod}/tls.crt
+            cp certs/shop/tenure/pod-{pod}-node-{id}.key {mount}/tenure-{pod}/tls.key"
+        ));
     }
 
     fn between(&self, start: &str, end: &str) -> &str {
@@ -40,6 +68,7 @@ impl Namespace {
 
         let [client, raft] = &self.addresses[pod];
         let mut settings = self.between("tenure.toml: |\n", "---").replace("/var/", "var/");
+        settings = settings.replace("/etc/", &format!("{}/etc/", root.display()));
         settings = settings.replace("0.0.0.0:7400", client).replace("0.0.0.0:7401", raft);
         for (peer, addresses) in self.addresses.iter().enumerate() {
             for (port, address) in [7400, 7401].iter().zip(addresses) {
@@ -51,12 +80,12 @@ impl Namespace {
         let id = self.between(&format!("  {name}: \""), "\"");
         fs::write(root.join("etc/tenure/tenure.toml"), settings).unwrap();
         fs::write(root.join("etc/tenure").join(&name), id).unwrap();
+        self.mount_secrets(volume, pod, id);
 
         let script =
             self.between("- |\n", "env:").replace("/etc/", "etc/").replace("/run/", "run/");
-        let path = format!("{}:/usr/bin:/bin", tenure_bin().parent().unwrap().display());
         let mut command = Command::new("sh");
-        command.args(["-c", &script]).current_dir(root).env("PATH", path);
+        command.args(["-c", &script]).current_dir(root).env("PATH", search_path());
         Process::spawn(&name, command.env("POD_NAME", &name).env("POD_NAMESPACE", "shop"))
     }
 
@@ -65,8 +94,14 @@ impl Namespace {
         let mut command = Command::new(tenure_bin());
         command.arg("cluster").args(arguments.split(' '));
         command.args(["--coordinators", &self.addresses[0][0]]);
+        command.current_dir(&self.directory).env("TENURE_AUTHORITY", "certs/authority.pem");
+        command.env("TENURE_CERTIFICATE", "certs/admin.pem").env("TENURE_KEY", "certs/admin.key");
         until(arguments, || command.output().unwrap().status.success());
     }
+}
+
+fn search_path() -> String {
+    format!("{}:/usr/bin:/bin", tenure_bin().parent().unwrap().display())
 }
 
 #[test]
@@ -77,14 +112,17 @@ fn pods_form_a_cluster_and_one_is_replaced_without_changing_the_pod_template() {
 
     let [client, raft] = namespace.addresses[1].clone();
     until("readiness", || probe(&client, "/ready").is_some_and(|text| text.starts_with("200")));
-    for path in ["/", "/metrics", "/live"] {
+    for path in ["/ready", "/live"] {
         for host in ["tenure:7400", "tenure.shop:7400", "tenure.shop.svc.cluster.local:7400"] {
             let response = probe_as(host, &client, path).unwrap();
             assert!(response.starts_with("200"), "{host}{path}: {response}");
         }
     }
-    let response = probe_as("tenure.other:7400", &client, "/metrics").unwrap();
+    let response = probe_as("tenure.other:7400", &client, "/ready").unwrap();
     assert!(response.starts_with("403") && response.contains("http_hosts"), "{response}");
+
+    let anonymous = Command::new(tenure_bin()).args(["groups", "--coordinators", &client]).output();
+    assert!(!anonymous.unwrap().status.success(), "the manifest trusts the network");
 
     pods[1].kill();
     namespace.cluster("remove 2 --reason test");
@@ -98,6 +136,7 @@ fn pods_form_a_cluster_and_one_is_replaced_without_changing_the_pod_template() {
     }
     assert_eq!(namespace.between("  template:", "volumeClaimTemplates"), template);
 
+    namespace.make_secrets("1,4,3");
     pods[1] = namespace.start(1, "new-volume");
     namespace.cluster(&format!(
         "add-learner 4 --raft-address {raft} --client-address {client} --reason test"

@@ -16,7 +16,7 @@ use tenure::sdk::grant::Grant;
 use tenure::testing::Drill;
 use tenure::{postgres, sqlite};
 use tenure_harness::servers::free_port;
-use tenure_sink_http::{Claim, FenceLayer, MemoryFences, Receiver, StampLayer};
+use tenure_sink_http::{Claim, FenceLayer, MemoryFences, Receiver, StampLayer, Tokens};
 use tower_layer::Layer;
 use tower_service::Service as _;
 
@@ -201,7 +201,7 @@ fn warehouse() -> Router {
     }
 
     let (fences, receiver) =
-        (MemoryFences::default(), Receiver { writes_raise: true, ..Receiver::default() });
+        (MemoryFences::default(), Receiver { tokens: Tokens::Ignored, writes_raise: true });
     let router = Router::new().route("/ship", axum::routing::post(ship)).with_state(fences.clone());
     router.layer(FenceLayer::new(fences, receiver))
 }

@@ -6,7 +6,9 @@ use axum::http::Request;
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{BoxError, FencedSink, FencedWriter as _, SinkError, Verified};
-use tenure_sink_http::{Claim, FenceLayer, HttpSettings, HttpSink, PostgresFences, Receiver};
+use tenure_sink_http::{
+    Claim, FenceLayer, HttpSettings, HttpSink, PostgresFences, Receiver, Tokens,
+};
 use tenure_sink_kafka::{KafkaSink, KafkaSinkSettings};
 use tenure_sink_mysql::{MysqlSettings, MysqlSink};
 use tenure_sink_object_store::{ObjectStoreSettings, ObjectStoreSink};
@@ -117,7 +119,7 @@ async fn start_receiver(database: &str) -> Result<HttpSink, BoxError> {
     let router = axum::Router::new()
         .route("/orders", axum::routing::post(receive))
         .with_state((pool, fences.clone()))
-        .layer(FenceLayer::new(fences, Receiver::default()));
+        .layer(FenceLayer::new(fences, Receiver { tokens: Tokens::Ignored, writes_raise: false }));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let base = format!("http://{}", listener.local_addr()?).parse()?;
     tokio::spawn(async move { axum::serve(listener, router).await });

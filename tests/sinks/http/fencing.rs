@@ -12,11 +12,13 @@ use tenure_sink_http::headers::{
     CURRENT_EPOCH, EPOCH, HOLDER, IDEMPOTENCY_KEY, NEXT_OFFSET, REFUSAL, REPLAYED, RESOURCE,
     SEQUENCE,
 };
-use tenure_sink_http::{HttpSettings, HyperTransport, IdempotencyKey, Receiver, Transport};
+use tenure_sink_http::{HttpSettings, HyperTransport, IdempotencyKey, Transport};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::http::service::{Mode, STOP_BEFORE, Service, at, grant, order, owner, sink_at};
+use crate::http::service::{
+    Mode, STOP_BEFORE, Service, TRUSTING, at, grant, order, owner, sink_at,
+};
 
 /// A request as any program could send it.
 pub(crate) async fn raw(
@@ -41,7 +43,7 @@ fn word<'h>(map: &'h HeaderMap, name: &HeaderName) -> &'h str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stale_write_is_refused_with_both_epochs_and_stays_refused() {
-    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Right, TRUSTING).await else { return };
     let sink = service.sink(HttpSettings::default());
     let (mut old, start) = owner(&sink, &grant("ann", 3)).await;
     assert_eq!(start, at(0));
@@ -65,7 +67,7 @@ async fn stale_write_is_refused_with_both_epochs_and_stays_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn late_registration_is_refused_and_lowers_nothing() {
-    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Right, TRUSTING).await else { return };
     let sink = service.sink(HttpSettings::default());
     owner(&sink, &grant("bob", 5)).await;
     let late = sink.register(&grant("ann", 3)).await.unwrap_err();
@@ -81,7 +83,7 @@ async fn late_registration_is_refused_and_lowers_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn write_without_a_stamp_or_a_registration_is_428() {
-    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Right, TRUSTING).await else { return };
     for (map, status, refusal) in [
         (&[][..], 428, "missing"),
         (&[(RESOURCE, "g/t/0")], 428, "missing"),
@@ -100,7 +102,7 @@ async fn write_without_a_stamp_or_a_registration_is_428() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn request_that_was_under_way_during_the_take_over_is_refused_when_it_is_complete() {
-    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Right, TRUSTING).await else { return };
     let sink = service.sink(HttpSettings::default());
     let held = grant("ann", 3);
     owner(&sink, &held).await;
@@ -125,7 +127,7 @@ async fn request_that_was_under_way_during_the_take_over_is_refused_when_it_is_c
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_answer_is_found_out_by_the_write_itself() {
-    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Right, TRUSTING).await else { return };
     let proxy = Proxy::to_port(service.port());
     let settings =
         HttpSettings { request_timeout: Duration::from_secs(3), ..HttpSettings::default() };
@@ -141,7 +143,7 @@ async fn lost_answer_is_found_out_by_the_write_itself() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn write_that_was_closed_off_cannot_land_later() {
-    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Right, TRUSTING).await else { return };
     let settings =
         HttpSettings { request_timeout: Duration::from_secs(2), ..HttpSettings::default() };
     let (mut writer, _) = owner(&service.sink(settings), &grant("ann", 1)).await;
@@ -165,7 +167,7 @@ const OPEN_TRANSACTIONS: &str = "SELECT count(*) FROM pg_stat_activity \
 
 #[tokio::test(flavor = "multi_thread")]
 async fn write_that_cannot_be_looked_up_is_unknown_until_resolved() {
-    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Right, TRUSTING).await else { return };
     let proxy = Proxy::to_port(service.port());
     let settings =
         HttpSettings { request_timeout: Duration::from_secs(3), ..HttpSettings::default() };
@@ -192,7 +194,7 @@ async fn write_that_cannot_be_looked_up_is_unknown_until_resolved() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replay_by_the_next_owner_is_answered_and_not_repeated() {
-    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Right, TRUSTING).await else { return };
     let sink = service.sink(HttpSettings::default());
     let key = IdempotencyKey::new("AAAAAAAAAAAAAAAAAAAAAA/0/17").unwrap();
     let first = grant("ann", 3);
@@ -215,7 +217,7 @@ async fn replay_by_the_next_owner_is_answered_and_not_repeated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_offset_under_the_same_epoch_is_409() {
-    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Right, TRUSTING).await else { return };
     let sink = service.sink(HttpSettings::default());
     let (mut writer, _) = owner(&sink, &grant("ann", 3)).await;
     let (mut twin, _) = owner(&sink, &grant("ann", 3)).await;
@@ -238,7 +240,7 @@ async fn wrong_offset_under_the_same_epoch_is_409() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn handler_that_forgets_to_ask_cannot_answer_success() {
-    let Some(service) = Service::start(Mode::Forgetful, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Forgetful, TRUSTING).await else { return };
     let sink = service.sink(HttpSettings::default());
     let (mut writer, _) = owner(&sink, &grant("ann", 3)).await;
     let answer = writer.write(order("0 3 1", None), at(1)).await.unwrap_err();
@@ -251,7 +253,7 @@ async fn handler_that_forgets_to_ask_cannot_answer_success() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_check_the_old_owner_does_the_damage_and_the_client_says_so() {
-    let Some(service) = Service::start(Mode::Unfenced, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Unfenced, TRUSTING).await else { return };
     let resource = grant("ann", 3).resource.to_string();
     for epoch in ["5", "3"] {
         let stamp = [(RESOURCE, resource.as_str()), (EPOCH, epoch)];
@@ -278,7 +280,7 @@ async fn service_that_is_not_there_is_transient() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ended_lease_sends_nothing() {
-    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Right, TRUSTING).await else { return };
     let held = grant("ann", 1);
     let (mut writer, _) = owner(&service.sink(HttpSettings::default()), &held).await;
     held.lease.stop();
@@ -289,7 +291,7 @@ async fn ended_lease_sends_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_fence_table_is_not_something_to_try_again() {
-    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Right, TRUSTING).await else { return };
     let sink = service.sink(HttpSettings::default());
     let (mut writer, _) = owner(&sink, &grant("ann", 1)).await;
     service.server.sql(&service.database, "DROP TABLE tenure_http_fence CASCADE");

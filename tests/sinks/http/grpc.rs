@@ -12,8 +12,8 @@ use tenure_sdk::lease::LeaseEnded;
 use tenure_sdk::sink::{FencedSink, SinkError};
 use tenure_sink_http::headers::EPOCH;
 use tenure_sink_http::{
-    Admitted, Claim, FenceLayer, HttpSettings, IdempotencyKey, PostgresFences, Receiver, Refusal,
-    StampLayer, StampService, refusal_to_error,
+    Admitted, Claim, FenceLayer, HttpSettings, IdempotencyKey, PostgresFences, Refusal, StampLayer,
+    StampService, refusal_to_error,
 };
 use tenure_sink_postgres::deadpool_postgres::Pool;
 use tokio::task::JoinHandle;
@@ -22,7 +22,7 @@ use tonic::transport::{Channel, Server};
 use tonic::{Code, Request, Response, Status};
 use tower_layer::Layer as _;
 
-use crate::http::service::{fences, grant, sink_at};
+use crate::http::service::{TRUSTING, fences, grant, sink_at};
 
 /// Keeps a row for each commit that it is told of. The service's messages are borrowed; its effect is its own.
 struct Ledger {
@@ -101,7 +101,7 @@ impl Running {
     async fn start() -> Option<Self> {
         let (server, database, pool, fences) = fences(Duration::from_secs(3)).await?;
         let writes = |_: &http::Method, path: &str| path.ends_with("/Commit");
-        let layer = FenceLayer::protecting(fences.clone(), Receiver::default(), writes);
+        let layer = FenceLayer::protecting(fences.clone(), TRUSTING, writes);
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let service = OffsetsServer::new(Ledger { pool, fences });

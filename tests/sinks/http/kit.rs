@@ -12,9 +12,9 @@ use tenure_sdk::sink::conformance::{
     self, Check, FailingSubject, Options, Outage, Pauses, Row, Rows, Subject, Verdict,
 };
 use tenure_sdk::sink::{BoxError, SinkError};
-use tenure_sink_http::{HttpSettings, HttpSink, HttpWriter, IdempotencyKey, Receiver};
+use tenure_sink_http::{HttpSettings, HttpSink, HttpWriter, IdempotencyKey};
 
-use crate::http::service::{Mode, Service, order};
+use crate::http::service::{Mode, Service, TRUSTING, order};
 
 /// What the service allows a handler that stands still.
 const IDLE: Duration = Duration::from_millis(500);
@@ -26,7 +26,7 @@ struct OverHttp {
 
 impl OverHttp {
     async fn new(mode: Mode) -> Option<Arc<Self>> {
-        let service = Service::start_bounded(mode, Receiver::default(), IDLE).await?;
+        let service = Service::start_bounded(mode, TRUSTING, IDLE).await?;
         Some(Arc::new(Self { service, keys: AtomicU64::new(0) }))
     }
 }
@@ -140,7 +140,7 @@ impl FailingSubject for OverHttp {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn conforms_under_failures() {
-    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+    let Some(service) = Service::start(Mode::Right, TRUSTING).await else { return };
     let subject = OverHttp { service, keys: AtomicU64::new(0) };
     let report = conformance::run_failures(&subject).await;
     assert!(report.failed().is_empty(), "{report}");

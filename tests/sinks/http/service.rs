@@ -18,7 +18,7 @@ use tenure_sdk::sink::conformance;
 use tenure_sdk::sink::{FencedSink, FencedWriter, Verified};
 use tenure_sink_http::{
     Admitted, Answer, Claim, FenceLayer, HttpSettings, HttpSink, HttpWriter, PostgresFences,
-    Receiver, Refusal,
+    Receiver, Refusal, Tokens,
 };
 use tenure_sink_postgres::deadpool_postgres::{
     Manager, ManagerConfig, Pool, RecyclingMethod, Runtime,
@@ -26,6 +26,9 @@ use tenure_sink_postgres::deadpool_postgres::{
 use tenure_sink_postgres::tokio_postgres::NoTls;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
+
+/// Lets every caller raise a fence.
+pub(crate) const TRUSTING: Receiver = Receiver { tokens: Tokens::Ignored, writes_raise: false };
 
 /// Header that names where a test stops the handler.
 const STOP: &str = "x-stop";

@@ -39,6 +39,16 @@ fn signed(grant: Grant, key: &SigningKey, resource: &str, epoch: u64) -> Grant {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn default_receiver_raises_no_fence_and_names_the_choices() {
+    let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
+
+    let refused = service.sink(HttpSettings::default()).register(&grant("eve", 3)).await.map(drop);
+
+    let Err(SinkError::Misconfigured(why)) = refused else { panic!("{refused:?}") };
+    assert!(why.contains("Tokens::ToRaise") && why.contains("Tokens::Ignored"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nobody_raises_a_fence_without_a_token_of_the_coordinator_for_it() {
     let receiver = demanding(KeyRing::new(vec![key(1).public()]));
     let Some(service) = Service::start(Mode::Right, receiver).await else { return };

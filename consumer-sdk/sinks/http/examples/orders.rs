@@ -17,7 +17,7 @@ use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{FencedSink as _, FencedWriter as _, Verified};
 use tenure_sink_http::{
     Admitted, Claim, FenceLayer, HttpSettings, HttpSink, HttpWriter, MemoryFences, Receiver,
-    Refusal,
+    Refusal, Tokens,
 };
 
 type Store = MemoryFences<Vec<String>>;
@@ -65,10 +65,12 @@ fn order(text: &'static str) -> Request<Bytes> {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let store = Store::default();
+    // Only this process reaches the service. Otherwise, verify grants with `Tokens::ToRaise`.
+    let receiver = Receiver { tokens: Tokens::Ignored, ..Receiver::default() };
     let router = Router::new()
         .route("/orders", post(orders))
         .with_state(store.clone())
-        .layer(FenceLayer::new(store.clone(), Receiver::default()));
+        .layer(FenceLayer::new(store.clone(), receiver));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let base = format!("http://{}", listener.local_addr()?).parse()?;
     let service = tokio::spawn(async move { axum::serve(listener, router).await });

@@ -14,9 +14,11 @@ use crate::refusal::Refusal;
 /// When a service requires grant tokens.
 #[derive(Clone, Debug, Default)]
 pub enum Tokens {
-    /// Tokens are not checked. Any caller can raise a fence, so the service's own authentication must cover the
-    /// headers. This is the default.
+    /// No request can raise a fence, and the refusal names the other choices. This is the default.
     #[default]
+    Unconfigured,
+    /// Tokens are not checked. Any caller can raise a fence, so the service's own authentication must cover the
+    /// headers.
     Ignored,
     /// Raising a fence requires a token signed by one of these keys; a write under the registered epoch does not.
     ToRaise(KeyRing),
@@ -219,6 +221,12 @@ impl Claim {
     }
 }
 
+fn unconfigured() -> Refusal {
+    let why = "this service has no keys to verify grants: set its `Receiver::tokens` to `Tokens::ToRaise(keys)`, \
+               or to `Tokens::Ignored` if it authenticates its callers";
+    Refusal::Token { why: why.into() }
+}
+
 fn no_token() -> Refusal {
     Refusal::Token { why: "there is none, and this service takes none without it".into() }
 }
@@ -230,6 +238,7 @@ fn token(
     epoch: Epoch,
 ) -> Result<Option<Claims>, Refusal> {
     let ring = match &receiver.tokens {
+        Tokens::Unconfigured => return Err(unconfigured()),
         Tokens::Ignored => return Ok(None),
         Tokens::ToRaise(ring) | Tokens::Always(ring) => ring,
     };

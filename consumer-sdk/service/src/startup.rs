@@ -22,6 +22,7 @@ use tenure_sdk::model::{ErrorCode, TopicName};
 use tenure_sdk::session::{CallError, CoordinatorClient};
 use tenure_sdk::sink::{ErrorClass, SinkError};
 use tenure_sdk::source::{RecordSource, SourceError};
+use tenure_sink_postgres::closed::closed;
 use tenure_sink_postgres::sql::Fence;
 use tenure_sink_postgres::tables;
 
@@ -257,10 +258,19 @@ async fn install_letters(database: &impl Home, letters: &LetterTable) -> Result<
     // `IF NOT EXISTS` requires the privilege to create tables even if the table exists.
     match database.set_up(&LetterTable::check_access()).await {
         Err(error) if error.class() == ErrorClass::Misconfigured => {
-            database.set_up(&letters.create()).await?;
+            create_tables(database, &letters.create()).await?;
             database.set_up(&LetterTable::check_access()).await
         }
         checked => checked,
+    }
+}
+
+/// Runs a script that creates tables of Tenure. On PostgreSQL, they take no default grants to other roles.
+async fn create_tables<H: Home>(database: &H, script: &str) -> Result<(), SinkError> {
+    if H::DIALECT == Some(Dialect::Postgres) {
+        database.set_up(&closed(script)).await
+    } else {
+        database.set_up(script).await
     }
 }
 

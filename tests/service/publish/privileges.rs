@@ -27,6 +27,55 @@ fn check(pipeline: &Pipeline) -> (Option<i32>, String) {
     (output.status.code(), line.unwrap_or_else(|| panic!("{report}")).to_owned())
 }
 
+/// The tables and sequences of Tenure on which `role` has any privilege.
+fn open_to(db: &Database, role: &str) -> String {
+    db.sql(&format!(
+        "SELECT DISTINCT relname FROM pg_class, aclexplode(relacl) \
+         WHERE relname LIKE 'tenure%' AND grantee IN (0, '{role}'::regrole) ORDER BY 1"
+    ))
+}
+
+#[test]
+fn tables_of_a_service_take_no_default_grants_and_existing_grants_stay() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let output = Output::new(pipeline.kafka, 1, &[]);
+    let [anon, worker] = ["anon", "worker"].map(unique_name);
+    let db = &pipeline.db;
+    db.sql(&format!(
+        "CREATE ROLE {anon}; CREATE ROLE {worker}; \
+         ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO {anon}, {worker}; \
+         ALTER DEFAULT PRIVILEGES GRANT ALL ON SEQUENCES TO {anon}; \
+         ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC"
+    ));
+    let run_until = |values: &str| {
+        let service = forwarding(&pipeline, &output, &[]);
+        let running = start(service.schema("CREATE TABLE IF NOT EXISTS own (id int)"));
+        pipeline.produce(0, &["1"]);
+        output.has(&pipeline, values);
+        running.stop();
+    };
+
+    run_until("1");
+    assert_eq!(db.sql("SELECT count(*) FROM pg_tables WHERE tablename LIKE 'tenure%'"), "8");
+    assert_eq!(open_to(db, &anon), "");
+    assert_eq!(db.sql(&format!("SELECT has_table_privilege('{anon}', 'own', 'INSERT')")), "t");
+    let may_call =
+        format!("SELECT has_function_privilege('{anon}', 'tenure_fence_version()', 'EXECUTE')");
+    assert_eq!(db.sql(&may_call), "t");
+
+    // As in an upgrade, the service adds tables to those that an administrator has opened to a role.
+    db.sql(&format!(
+        "DROP TABLE tenure_fence_leader_epoch, tenure_deferred, tenure_retried; \
+         GRANT UPDATE ON tenure_fence TO {worker}; GRANT DELETE ON tenure_dead_letter TO {worker}"
+    ));
+    run_until("1 1");
+    assert_eq!(open_to(db, &anon), "");
+    assert_eq!(
+        open_to(db, &worker),
+        "tenure_dead_letter tenure_deferred tenure_fence tenure_fence_leader_epoch tenure_retried"
+    );
+}
+
 #[test]
 fn startup_and_sink_check_name_the_roles_that_default_privileges_let_write() {
     let (Some(pipeline), Some(_)) = (bills_pipeline(1), require(Package::shared())) else { return };
@@ -43,6 +92,7 @@ fn startup_and_sink_check_name_the_roles_that_default_privileges_let_write() {
          ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO {anon}; \
          ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO {reader}"
     ));
+    pipeline.db.sql(&[sql::MIGRATE, tables::DEAD_LETTERS, tables::OUTBOX].concat());
 
     let rust = warnings(RUST_LINK).concat();
     pipeline.db.sql(&format!("GRANT INSERT ON tenure_outbox TO {web}"));

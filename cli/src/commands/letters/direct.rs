@@ -8,6 +8,7 @@ use tenure_model::GroupId;
 use tenure_proto::v1;
 use tenure_sdk::sink::rows::Rows;
 use tenure_sdk::sink::{BoxError, describe};
+use tenure_sink_postgres::closed::closed;
 use tenure_sink_postgres::read_only::HONOR_READ_ONLY;
 use tenure_sink_postgres::{PostgresUrl, sql, tables};
 use tenure_stored::dialect::Dialect;
@@ -140,7 +141,8 @@ impl Direct {
             return Err(Failure::failed(cause).next(next));
         }
 
-        self.client.batch_execute(tables::DEFERRED).await.map_err(|error| failed(error).next(next))
+        let script = closed(tables::DEFERRED);
+        self.client.batch_execute(&script).await.map_err(|error| failed(error).next(next))
     }
 
     const fn session<'a>(&'a self, change: Option<(&'a ChangeArgs, Change)>) -> Session<'a> {

@@ -5,6 +5,7 @@ use futures::future::try_join_all;
 use tenure_sdk::model::TopicName;
 use tenure_sdk::sink::{ErrorClass, SinkError};
 use tenure_sdk::source::RecordSource;
+use tenure_sink_postgres::closed::closed;
 use tenure_sink_postgres::tables;
 
 use super::retry::{Kind, Problem, retry};
@@ -117,7 +118,7 @@ async fn upgrade(database: &impl Home) -> Result<(), SinkError> {
 async fn declare(database: &impl Home, script: &str) -> Result<(), SinkError> {
     match database.set_up(script).await {
         Err(error) if error.class() == ErrorClass::Misconfigured => {
-            database.set_up(&format!("{}\n{script}", tables::OUTBOX)).await
+            database.set_up(&format!("{};\n{script}", closed(tables::OUTBOX))).await
         }
         declared => declared,
     }

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use tenure_sdk::sink::SinkError;
+use tenure_sink_postgres::closed::closed;
+use tenure_sink_postgres::tables;
 use tokio::time::{Instant, timeout};
 
 use super::retry::{Kind, Problem};
@@ -92,14 +94,15 @@ async fn record(database: &impl Home, dialect: Dialect, digest: &str) {
         Dialect::Sqlite => return,
         // A subscriber stops at the first row of a table that it lacks.
         Dialect::Postgres => format!(
-            "DO $$ BEGIN \
+            "DO $record$ BEGIN \
                  IF to_regclass('tenure_schema') IS NOT NULL THEN RETURN; END IF; \
-                 {CREATE}; \
+                 {}; \
                  IF EXISTS (SELECT FROM pg_publication_tables WHERE schemaname = current_schema() AND tablename = 'tenure_schema') THEN \
                      RAISE 'a publication would send the new table to subscribers that lack it'; \
                  END IF; \
-             END $$; \
-             INSERT INTO tenure_schema VALUES ('{digest}') ON CONFLICT DO NOTHING"
+             END $record$; \
+             INSERT INTO tenure_schema VALUES ('{digest}') ON CONFLICT DO NOTHING",
+            closed(tables::SCHEMA)
         ),
         Dialect::Mysql => format!("{CREATE}; INSERT IGNORE INTO tenure_schema VALUES ('{digest}')"),
     };

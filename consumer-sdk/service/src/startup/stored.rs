@@ -3,6 +3,7 @@
 use tenure_sdk::model::GroupId;
 use tenure_sdk::sink::{ErrorClass, SinkError};
 
+use super::create_tables;
 use crate::dialect::Dialect;
 use crate::home::Home;
 use crate::stored::deferred_table::{self, DeferredTable};
@@ -53,7 +54,7 @@ async fn provide(
         return Ok(true);
     }
 
-    match database.set_up(create).await {
+    match create_tables(database, create).await {
         Err(error) if error.class() != ErrorClass::Misconfigured => Err(error),
         Ok(()) | Err(_) => Ok(!database.query(select_usable).await?.is_empty()),
     }

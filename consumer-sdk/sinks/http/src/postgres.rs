@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use deadpool_postgres::Pool;
 use tenure_model::{Epoch, FenceRow, NextOffset};
+use tenure_sink_postgres::closed::closed;
 use tenure_sink_postgres::read_only::HONOR_READ_ONLY;
 use tenure_sink_postgres::{Meaning, is_stale_session, sql};
 use tokio_postgres::error::Error;
@@ -95,8 +96,9 @@ impl PostgresFences {
         // In one piece, which is one transaction: the lock of the first part holds for the second.
         // `IF NOT EXISTS` alone would require the CREATE privilege although the table exists.
         let text = format!(
-            "{}; DO $$ BEGIN IF to_regclass('tenure_http_answer') IS NULL THEN {ANSWERS}; END IF; END $$",
-            self.fence.migrate()
+            "{}; DO $$ BEGIN IF to_regclass('tenure_http_answer') IS NULL THEN {}; END IF; END $$",
+            self.fence.migrate(),
+            closed(ANSWERS)
         );
         client.batch_execute(&text).await.map_err(|error| before_commit(&error))
     }

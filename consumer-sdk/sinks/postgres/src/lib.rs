@@ -28,6 +28,8 @@
 
 #![warn(missing_docs)]
 
+#[doc(hidden)]
+pub mod closed;
 #[cfg(feature = "sdk")]
 mod combiner;
 #[cfg(feature = "sdk")]

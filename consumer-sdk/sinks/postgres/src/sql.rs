@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use tenure_model::{Epoch, NextOffset};
 
+use crate::closed::closed;
+
 /// Creates the fence table and its functions. May run any number of times.
 pub const MIGRATE: &str = concat!(include_str!("fence.sql"), "\n", include_str!("fence_path.sql"));
 
@@ -182,7 +184,7 @@ impl Fence {
     #[must_use]
     pub fn migrate_if_writable(&self) -> String {
         let table = &self.table;
-        let (text, bind) = (schema(table), for_table(BIND_TO_SCHEMA, table));
+        let (text, bind) = (closed(&schema(table)), for_table(BIND_TO_SCHEMA, table));
         let name = quoted(&identifier(table));
         let advice = self.advice();
 

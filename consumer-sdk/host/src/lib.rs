@@ -27,5 +27,5 @@ pub use login::read_login;
 pub use mailbox::Inbox;
 pub use pool::share_of_pool;
 pub use service::{Plan, Store, Task};
-pub use tenure_sink_postgres::statements::note_statement;
+pub use tenure_sink_postgres::statements::check_locks;
 pub use tenure_sink_postgres::{PostgresUrl, script, tables};

@@ -89,9 +89,10 @@ fn perform(operation: i32, id: i64, request: &mut Reader<'_>, response: &mut Wri
     Ok(())
 }
 
-/// Writes nothing if a handler's script keeps its transaction, and otherwise whether it ends with a plain rollback.
+/// Writes why a lock of a handler's script is refused. Unless the script keeps its transaction, adds whether it ends with a
+/// plain rollback.
 fn scan_script(sql: &str, response: &mut Writer) {
-    tenure_host::note_statement(sql);
+    response.optional_text(tenure_host::check_locks(sql).err());
 
     match script::effect(sql) {
         Effect::Keeps => {}

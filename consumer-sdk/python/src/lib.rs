@@ -93,7 +93,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<settings::Settings>()?;
     module.add_function(wrap_pyfunction!(call::decisive, module)?)?;
     module.add_function(wrap_pyfunction!(message::with_fields, module)?)?;
-    module.add_function(wrap_pyfunction!(script::note_statement, module)?)?;
+    module.add_function(wrap_pyfunction!(script::check_locks, module)?)?;
     module.add_function(wrap_pyfunction!(script::effect_on_transaction, module)?)?;
     module.add_function(wrap_pyfunction!(script::split_script, module)?)?;
     module.add_function(wrap_pyfunction!(call::is_transient, module)?)?;

@@ -5,12 +5,13 @@ use pyo3::prelude::*;
 use pyo3::types::PyString;
 use tenure_host::script::{self, Effect, Part};
 
-/// Takes a statement of a handler.
+use crate::error::error;
+
+/// Refuses a handler's statement that takes a session-level advisory lock.
 #[pyfunction]
-pub(crate) fn note_statement(statement: &Bound<'_, PyAny>) {
-    if let Ok(text) = statement.extract::<&str>() {
-        tenure_host::note_statement(text);
-    }
+pub(crate) fn check_locks(statement: &Bound<'_, PyAny>) -> PyResult<()> {
+    let Ok(text) = statement.extract::<&str>() else { return Ok(()) };
+    tenure_host::check_locks(text).map_err(error)
 }
 
 /// A script escapes if it commits, or if anything follows its rollback.

@@ -24,36 +24,49 @@ fn failing_under(lock: &str) -> Script {
     Script::at(Handler).sql(lock).sql("SELECT * FROM missing").times(1)
 }
 
+/// Hides the locks from the service, which refuses those that it sees.
+const LOCKING_FUNCTIONS: &str = "\
+    CREATE FUNCTION try_lock() RETURNS int LANGUAGE sql AS 'SELECT pg_try_advisory_lock(1)::int'; \
+    CREATE FUNCTION share_lock() RETURNS void LANGUAGE sql AS 'SELECT pg_advisory_lock_shared(1)'";
+
+pub(super) fn session_lock_is_refused_with_its_remedy(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    pipeline.submit(0, &Script::at(Handler).sql("SELECT pg_advisory_lock(1)").times(1));
+
+    let worker = driver.start(&pipeline, &[LONG_LEASE]);
+
+    worker.prints("use pg_advisory_xact_lock");
+    pipeline.audit();
+    assert_eq!(pipeline.db.sql("SELECT pg_try_advisory_lock(1)"), "t");
+}
+
 pub(super) fn failed_attempt_releases_its_session_locks(driver: Driver) {
     let Some(pipeline) = driver.pipeline(1) else { return };
     let try_lock = if driver.dialect == Dialect::Mysql {
         "SELECT GET_LOCK(database(), 0)"
     } else {
-        "SELECT pg_try_advisory_lock(1)::int"
+        pipeline.db.sql(LOCKING_FUNCTIONS);
+        "SELECT try_lock()"
     };
     pipeline.submit(0, &failing_under(try_lock));
 
-    let worker = driver.start(&pipeline, &[LONG_LEASE]);
+    let _worker = driver.start(&pipeline, &[LONG_LEASE]);
 
     pipeline.audit();
     pipeline.db.reaches(try_lock, "1");
-    // The workers of sqlx use its own connection.
-    if !driver.name.starts_with("sqlx") {
-        worker.prints("takes a session-level advisory lock");
-    }
 }
 
-pub(super) fn session_lock_on_the_applications_pool_is_kept_and_reported_once(driver: Driver) {
+pub(super) fn session_lock_on_the_applications_pool_is_kept_and_reported(driver: Driver) {
     let Some(pipeline) = driver.pipeline(1) else { return };
+    pipeline.db.sql(LOCKING_FUNCTIONS);
     for _ in 0..2 {
-        pipeline.submit(0, &failing_under("SELECT pg_advisory_lock_shared(1)"));
+        pipeline.submit(0, &failing_under("SELECT share_lock()"));
     }
 
     let worker = driver.start(&pipeline, &[LONG_LEASE]);
 
     pipeline.audit();
     worker.prints("holds an advisory lock");
-    assert_eq!(count_lines(&worker, "takes a session-level advisory lock"), 1);
     assert_eq!(pipeline.db.sql("SELECT pg_try_advisory_lock(1)"), "f");
 
     // A pool that hands out its connections in turn has two such sessions.

@@ -10,7 +10,7 @@ from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
 
 from .. import _effects, _fork
 from .._log import log
-from .._native import Error, note_statement
+from .._native import Error, check_locks
 from .._unfenced import UnfencedWrites
 from .._wires import Rows, Wire, wire_of
 from .base import Callback, Driver, drain, run_blocking
@@ -193,7 +193,7 @@ class Django(Layered):
         if self._database is None:
             self._others = [each for each in connections.all() if each.alias != self._alias]
             self._database = connections[self._alias]
-            self._database.execute_wrappers.insert(0, _note_statement)
+            self._database.execute_wrappers.insert(0, _check_locks)
 
         database = self._database
         self._checkout.callback(release, [database, *self._others])
@@ -280,9 +280,9 @@ def _note_write(
     return execute(sql, *arguments)
 
 
-def _note_statement(execute: Callable[..., Any], sql: object, *arguments: object) -> Any:
+def _check_locks(execute: Callable[..., Any], sql: object, *arguments: object) -> Any:
     if (effects := _effects.current.get()) and effects.is_running:
-        note_statement(sql)
+        check_locks(sql)
     return execute(sql, *arguments)
 
 

@@ -8,7 +8,7 @@ from typing import Any, NoReturn
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-from .._native import Error, Settings, note_statement
+from .._native import Error, Settings, check_locks
 from .._queue import Queue
 from .._wires import resolve
 from .._wires.libpq import disconnect
@@ -129,7 +129,7 @@ def _noting_class(base: Any) -> Any:
         return base
 
     def execute(self: Any, query: object, *arguments: Any, **options: Any) -> Any:
-        note_statement(query)
+        check_locks(query)
         return base.execute(self, query, *arguments, **options)
 
     return type(

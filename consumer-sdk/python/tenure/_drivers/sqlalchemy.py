@@ -14,7 +14,7 @@ from sqlalchemy.orm import Session
 from .. import _effects, _fork
 from .._errors import HAS_BEGUN
 from .._log import logger
-from .._native import Error, Settings, note_statement
+from .._native import Error, Settings, check_locks
 from .._unfenced import UnfencedWrites
 from .._wires import ENDED_BY_HANDLER, Library, Wire, resolve, wire_of
 from .._wires.sqlite import PRAGMAS
@@ -179,7 +179,7 @@ class SqlAlchemy(Layered):
 
     def _guard(self, attempt: Attempt, statement: str) -> None:
         attempt.check()
-        note_statement(statement)
+        check_locks(statement)
         if self._scoped and self._open_sessions:
             self._open_sessions[-1].note_statement(statement)
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import asyncpg
 
-from .._native import note_statement
+from .._native import check_locks
 from . import Wire
 
 
@@ -35,10 +35,10 @@ def _watched(name: str) -> Callable[..., Awaitable[Any]]:
 
 def _check(wire: Wire, method: str, arguments: tuple[Any, ...]) -> None:
     if method == "prepare":
-        note_statement(arguments[1])
+        check_locks(arguments[1])
         wire.check_open()
     elif isinstance(statement := arguments[0], str):
-        note_statement(statement)
+        check_locks(statement)
         wire.check_request(statement)
     else:
         wire.check_request(statement.query)

@@ -83,6 +83,18 @@ pub fn effect_of_statement(statement: &str) -> Effect {
     }
 }
 
+/// Whether the script calls one of `functions`, outside of its strings and comments.
+#[must_use]
+pub fn calls_any(script: &str, functions: &[&str]) -> bool {
+    let mut tokens = Tokens::new(script);
+    while let Some(token) = tokens.next() {
+        if is_any(token, functions) && tokens.accept(&["("]) {
+            return true;
+        }
+    }
+    false
+}
+
 /// Divides a script for a driver that returns the rows of only one statement. Each query is a part of its own.
 #[must_use]
 pub fn split(script: &str) -> Vec<Part> {

@@ -22,7 +22,7 @@ use tenure_sdk::sink::{
     ErrorClass, FenceRow, LOGIN_FAILED, Reconnect, SinkError, StoredLeaderEpoch,
 };
 
-pub use self::advisory::{RELEASE_LOCKS, note_statement};
+pub use self::advisory::{RELEASE_LOCKS, check_locks};
 pub use self::holder::Holder;
 pub(crate) use self::holder::describe_protected_holder;
 use self::leaders::StoredLeaders;
@@ -256,9 +256,10 @@ impl Statements {
     }
 }
 
-/// Refuses a handler's statement that ends its transaction. The statements after it would commit without the fence.
+/// Refuses a handler's statement that [takes a session's lock](check_locks), or that ends its transaction, because the
+/// statements after it would commit without the fence.
 pub fn check_statement(statement: &str) -> Result<(), SinkError> {
-    note_statement(statement);
+    check_locks(statement).map_err(|refusal| SinkError::Misconfigured(refusal.into()))?;
 
     if script::effect_of_statement(statement) != Effect::Keeps {
         return Err(SinkError::Misconfigured(REFUSED_END.into()));

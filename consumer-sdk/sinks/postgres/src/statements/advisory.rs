@@ -1,30 +1,30 @@
 //! Session-level advisory locks, which a handler releases before its commit, and which outlive a rollback.
 
-use std::sync::Once;
 use std::sync::atomic::Ordering;
 
 use super::Statements;
+use crate::script;
 
 /// Follows the rollback of a transaction whose [`Terms`](super::Terms) request it.
 pub const RELEASE_LOCKS: &str = "SELECT pg_advisory_unlock_all()";
 
-/// Warns, once in a process, if a handler's statement takes a session-level advisory lock.
-pub fn note_statement(statement: &str) {
-    static WARNING: Once = Once::new();
-    if !WARNING.is_completed() && takes_session_lock(statement) {
-        WARNING.call_once(|| {
-            tracing::warn!(
-                "a handler takes a session-level advisory lock, which it releases before its transaction commits, and \
-                 cannot release after a failed statement: use pg_advisory_xact_lock"
-            );
-        });
-    }
-}
+const LOCK_FUNCTIONS: [&str; 4] = [
+    "pg_advisory_lock",
+    "pg_advisory_lock_shared",
+    "pg_try_advisory_lock",
+    "pg_try_advisory_lock_shared",
+];
 
-fn takes_session_lock(statement: &str) -> bool {
+/// Refuses a handler's statement that takes a session-level advisory lock.
+pub fn check_locks(statement: &str) -> Result<(), &'static str> {
     let is_candidate = statement.contains("advisory_lock") || statement.contains("ADVISORY_LOCK");
-    let calls = |function: &&str| statement.to_ascii_lowercase().contains(function);
-    is_candidate && ["pg_advisory_lock", "pg_try_advisory_lock"].iter().any(calls)
+    if is_candidate && script::calls_any(statement, &LOCK_FUNCTIONS) {
+        return Err(
+            "a handler must not take a session-level advisory lock, because it would release it before its \
+             transaction commits: use pg_advisory_xact_lock or pg_try_advisory_xact_lock",
+        );
+    }
+    Ok(())
 }
 
 impl Statements {
@@ -49,12 +49,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_session_level_locks_are_noticed() {
-        for call in ["pg_advisory_lock(1)", "PG_TRY_ADVISORY_LOCK_SHARED($1)"] {
-            assert!(takes_session_lock(call), "{call}");
+    fn only_calls_of_session_level_locks_are_refused() {
+        for call in ["pg_catalog.pg_advisory_lock (1)", "PG_TRY_ADVISORY_LOCK_SHARED($1)"] {
+            assert!(check_locks(call).is_err(), "{call}");
         }
-        for call in ["pg_advisory_xact_lock(1)", "pg_advisory_unlock(1)", "FROM advisory_locks"] {
-            assert!(!takes_session_lock(call), "{call}");
+        for call in [
+            "pg_advisory_xact_lock(1)",
+            "pg_advisory_unlock(1)",
+            "FROM pg_advisory_lock",
+            "VALUES ('pg_advisory_lock(1)') -- pg_advisory_lock(1)",
+        ] {
+            assert_eq!(check_locks(call), Ok(()), "{call}");
         }
     }
 }

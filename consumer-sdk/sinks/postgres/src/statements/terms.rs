@@ -197,7 +197,8 @@ impl Watch {
     /// As [`check_statement`]. A handler that ignores the refusal of its rollback must not commit what it meant to undo.
     pub fn check_statement(&self, statement: &str) -> Result<(), SinkError> {
         check_statement(statement).inspect_err(|_| {
-            if script::effect_of_statement(statement) != Effect::Commits {
+            let effect = script::effect_of_statement(statement);
+            if matches!(effect, Effect::RollsBack | Effect::RollsBackAndContinues) {
                 self.has_refused_rollback.store(true, Ordering::Relaxed);
             }
         })

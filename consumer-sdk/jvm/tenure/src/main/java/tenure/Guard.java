@@ -25,6 +25,7 @@ import org.postgresql.core.TransactionState;
  */
 final class Guard {
   private static final String INVALID_TERMINATION = "2D000";
+  private static final String NOT_SUPPORTED = "0A000";
 
   /** The types that can reach the database or the connection. */
   private static final Set<Class<?>> WRAPPED =
@@ -58,6 +59,7 @@ final class Guard {
   private final Map<String, StatementError> errors = new ConcurrentHashMap<>();
 
   private volatile @Nullable SQLException lastError;
+  private volatile @Nullable String refusedLock;
   private volatile boolean hasEnded;
   private volatile boolean hasRefusedEnd;
   private volatile boolean isUsed;
@@ -111,6 +113,9 @@ final class Guard {
           "the handler's transaction has ended: wait for every thread that uses it, and do not keep"
               + " it",
           INVALID_TERMINATION);
+    }
+    if (refusedLock != null) {
+      throw new SQLException(refusedLock, NOT_SUPPORTED);
     }
     if (hasRefusedEnd
         || (physical.getTransactionState() == TransactionState.IDLE && !physical.isClosed())) {
@@ -216,6 +221,13 @@ final class Guard {
   /** Refuses a script that commits, or after whose rollback a statement could run unchecked. */
   private void checkScript(String sql, boolean isInBatch) throws SQLException {
     WireReader ending = Native.call(Native.Operation.SCAN_SCRIPT, 0, new WireWriter().text(sql));
+
+    // The attempt fails even if an error handler passes the record.
+    String refusal = ending.optionalText();
+    if (refusal != null) {
+      refusedLock = refusal;
+      throw new SQLException(refusal, NOT_SUPPORTED);
+    }
 
     // Without this default, a backslash can hide the end of a string from the scanner.
     if (!physical.getStandardConformingStrings() && sql.contains("\\'")) {

@@ -4,7 +4,7 @@ mod driver;
 mod kafka;
 mod machine;
 mod pace;
-mod placement;
+pub(crate) mod placement;
 #[cfg(test)]
 mod simulation;
 mod standby;

@@ -3,11 +3,12 @@
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use tempfile::NamedTempFile;
 use tenure_harness::pipeline::driver::{RUST_LINK, link_program};
-use tenure_harness::pipeline::{Database, Output, Script, TIMEOUT};
+use tenure_harness::pipeline::{Database, Output, Pipeline, Script, TIMEOUT};
 use tenure_harness::servers::unique_name;
 
 use super::{Driver, behind_a_pooler, count_lines};
-use crate::embedded::bills_pipeline;
+use crate::embedded::{bills_pipeline, start};
+use crate::publish::forwarding;
 
 pub(super) fn short_timeout_and_missing_privilege_are_reported(driver: Driver) {
     let Some(pipeline) = driver.pipeline(1) else { return };
@@ -58,21 +59,47 @@ pub(super) fn table_guard_is_recommended_only_behind_a_pooler_until_it_exists(dr
     assert_eq!(recommendations(&pooled), 0);
 }
 
+fn produce_keys(pipeline: &Pipeline, output: &Output, partitioner: &str) {
+    let producer: BaseProducer =
+        pipeline.kafka.client_config().set("partitioner", partitioner).create().unwrap();
+    for key in (1..60).map(|length| "k".repeat(length)) {
+        producer.send(BaseRecord::to(&output.topic).key(&key).payload("1")).unwrap();
+    }
+    producer.flush(TIMEOUT).unwrap();
+}
+
+#[test]
+fn default_partitioner_is_refused_for_the_keys_of_another_until_the_group_has_published() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let output = Output::new(pipeline.kafka, 3, &[]);
+    produce_keys(&pipeline, &output, "consistent_random");
+    pipeline.produce(0, &["1"]);
+
+    let error = start(forwarding(&pipeline, &output, &[])).error();
+    assert!(error.contains("partitioner=consistent_random"), "{error}");
+
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, "partitioner=consistent_random").unwrap();
+    let variables = [("KAFKA_CONFIG", file.path().to_str().unwrap())];
+    let running = start(forwarding(&pipeline, &output, &variables));
+    output.wait_for(60);
+    running.stop();
+
+    let _running = start(forwarding(&pipeline, &output, &[]));
+    pipeline.produce(0, &["2"]);
+    output.wait_for(61);
+}
+
 #[test]
 fn keys_of_another_partitioner_are_reported_with_its_name() {
     let Some(pipeline) = bills_pipeline(1) else { return };
     for (earlier, properties) in [
-        ("consistent_random", ""),
-        ("fnv1a_random", ""),
+        ("consistent_random", "partitioner=murmur2_random"),
+        ("fnv1a_random", "partitioner=murmur2_random"),
         ("murmur2_random", "partitioner=consistent"),
     ] {
         let output = Output::new(pipeline.kafka, 3, &[]);
-        let producer: BaseProducer =
-            pipeline.kafka.client_config().set("partitioner", earlier).create().unwrap();
-        for key in (1..60).map(|length| "k".repeat(length)) {
-            producer.send(BaseRecord::to(&output.topic).key(&key).payload("1")).unwrap();
-        }
-        producer.flush(TIMEOUT).unwrap();
+        produce_keys(&pipeline, &output, earlier);
         let file = NamedTempFile::new().unwrap();
         std::fs::write(&file, format!("client.id=link\n{properties}")).unwrap();
 

@@ -76,6 +76,14 @@ impl OutboxTable {
         )
     }
 
+    /// Returns a row if a relay has ever claimed a record.
+    pub(crate) fn select_published(&self) -> String {
+        format!(
+            "SELECT 1 FROM tenure_outbox_topic WHERE {} AND claimed_id_max IS NOT NULL",
+            self.ours
+        )
+    }
+
     /// Returns whether a row is ready, whether one is refused, and the holder's heartbeats; then the fence if there is one.
     pub(super) fn inspect(&self, fence_table: &str) -> String {
         let (Self { resource, ours, .. }, heartbeat) = (self, self.heartbeat_resource());

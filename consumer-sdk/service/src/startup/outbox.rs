@@ -1,6 +1,6 @@
 //! Checks the output topics and installs the outbox.
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use futures::future::try_join_all;
 use tenure_sdk::model::TopicName;
 use tenure_sdk::sink::{ErrorClass, SinkError};
@@ -13,6 +13,7 @@ use super::{describe_missing, needs_administrator, setup_command, topic_exists};
 use crate::home::Home;
 use crate::outbox::Outbox;
 use crate::relay::Output;
+use crate::relay::placement::{self, Misplacement};
 use crate::relay::table::{CHECK_ACCESS, OutboxTable};
 use crate::settings::Settings;
 
@@ -73,6 +74,34 @@ pub(crate) async fn install(
     if statements.len() > 1 {
         let script = statements.join("; ");
         retry("the database", settings, || prepare(database, outbox, &script)).await?;
+    }
+    Ok(())
+}
+
+/// Refuses the default partitioner for a topic whose keys another has placed, unless the group has already published to it.
+pub(crate) async fn check_partitioner(
+    database: &impl Home,
+    outbox: &Outbox,
+    settings: &Settings,
+) -> Result<()> {
+    if placement::chosen_partitioner(&settings.kafka).is_some() {
+        return Ok(());
+    }
+
+    for topic in outbox.topics() {
+        let table = OutboxTable::new(&database.fence_table(), &settings.group, topic)?;
+        let query = table.select_published();
+        let select = || async { Ok(database.inspect(&query).await?) };
+        if !retry("the database", settings, select).await?.is_empty() {
+            continue;
+        }
+
+        let found = placement::sample(settings.kafka.clone(), topic).await;
+        if let Some(misplacement) = found.filter(Misplacement::has_remedy) {
+            bail!(
+                "cannot publish to topic {topic}: {misplacement}, or partitioner=murmur2_random to move them"
+            );
+        }
     }
     Ok(())
 }

@@ -134,6 +134,7 @@ impl<X: Transaction> Plan<X> {
         let limits = outputs.iter().map(|output| (output.topic.to_string(), output.limits));
         let outbox = outbox.with_limits(limits);
         startup::outbox::install(&home, &outbox, &settings).await?;
+        Box::pin(startup::outbox::check_partitioner(&home, &outbox, &settings)).await?;
         if settings.local {
             startup::local::name_outbox(&home, &outbox, &settings).await?;
         }

@@ -364,25 +364,3 @@ fn send(producer: &BaseProducer, topic: &str, partition: i32) {
     kafka::send(producer, BaseRecord::to(topic).partition(partition).payload(&b"{}"[..]));
     producer.flush(TIMEOUT).unwrap();
 }
-
-#[test]
-fn new_group_warns_of_the_offsets_of_another_group_until_it_has_its_own() {
-    let Some(pipeline) = RUST.pipeline(1) else { return };
-    let warnings = |group: &str| {
-        let worker = RUST.start(&pipeline, &[("GROUP", group)]);
-        let offsets =
-            format!("SELECT count(next_offset) FROM tenure_fence WHERE resource LIKE '{group}/%'");
-        pipeline.db.reaches(&offsets, "1");
-
-        worker.prints("startup checks passed");
-        let mut lines = worker.process.lines();
-        lines.retain(|line| line.contains("if you renamed the group"));
-        worker.stop();
-        lines
-    };
-
-    let (old, new) = (&pipeline.name, format!("{}-new", pipeline.name));
-    assert_eq!(warnings(old), [""; 0]);
-    assert!(warnings(&new)[0].contains(&format!("the database holds those of {old};")));
-    assert_eq!(warnings(&new), [""; 0]);
-}

@@ -1,6 +1,7 @@
 //! Settings and startup checks.
 
 mod orders;
+mod position;
 mod topics;
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};

@@ -51,6 +51,15 @@ pub enum GroupError {
     },
 }
 
+impl GroupError {
+    pub(crate) fn code(&self) -> Option<RDKafkaErrorCode> {
+        match self {
+            Self::Kafka { source, .. } => source.rdkafka_error_code(),
+            Self::Settings(_) | Self::HasMembers { .. } => None,
+        }
+    }
+}
+
 /// A Kafka consumer group. Its methods block the calling thread.
 pub struct KafkaGroup {
     name: String,

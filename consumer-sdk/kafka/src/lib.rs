@@ -53,6 +53,8 @@ pub use group::{GroupError, KafkaGroup};
 pub use mirror::{KafkaMirror, MIRROR_INTERVAL, MIRROR_METADATA};
 pub use oauth::{OAuthToken, TokenProvider};
 pub use predecessor::KafkaPredecessor;
+#[doc(hidden)]
+pub use predecessor::{PossiblePredecessor, Presence};
 pub use properties::PropertiesError;
 #[doc(hidden)]
 pub use properties::ServiceProperties;

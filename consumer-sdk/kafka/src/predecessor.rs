@@ -1,5 +1,7 @@
 //! Takes the partitions of a Kafka consumer group over once its members have left.
 
+mod possible;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -12,6 +14,7 @@ use tenure_sdk::sink::BoxError;
 use tenure_sdk::source::async_trait;
 use tokio::sync::watch;
 
+pub use self::possible::{PossiblePredecessor, Presence};
 use crate::group::{GroupError, KafkaGroup};
 use crate::mirror::MIRROR_METADATA;
 
@@ -36,6 +39,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub struct KafkaPredecessor {
     group: Arc<KafkaGroup>,
     settling_period: Duration,
+    /// Whether the group may have expired. Otherwise its absence means a misspelled name.
+    may_be_absent: bool,
     /// Starts to be updated with the first grant.
     observed: OnceLock<Arc<watch::Sender<Observed>>>,
 }
@@ -73,7 +78,12 @@ impl KafkaPredecessor {
     /// Succeeds `group`.
     #[must_use]
     pub fn new(group: KafkaGroup) -> Self {
-        Self { group: Arc::new(group), settling_period: SETTLING_PERIOD, observed: OnceLock::new() }
+        Self {
+            group: Arc::new(group),
+            settling_period: SETTLING_PERIOD,
+            may_be_absent: false,
+            observed: OnceLock::new(),
+        }
     }
 
     /// Sets how long the group must stay empty: longer than a restart of its consumers takes. Default 30 seconds.
@@ -122,7 +132,7 @@ impl Predecessor for KafkaPredecessor {
             .wait_for(|observed| observed.membership != Membership::NotPolled)
             .await?;
         let (since, exists) = self.emptiness()?;
-        if !exists && home.is_none() {
+        if !exists && home.is_none() && !self.may_be_absent {
             return Err(format!(
                 "Kafka group {name} does not exist: correct its name, or remove `succeeds`"
             )

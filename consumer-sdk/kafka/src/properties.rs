@@ -18,6 +18,8 @@ use crate::oauth::{TOKEN_COMMAND, TOKEN_FILE};
 use crate::settings::{KafkaSettings, refusal};
 
 const POLL_RECORDS: &str = "max.poll.records";
+const GROUP_ID: &str = "group.id";
+const OFFSET_RESET: &str = "auto.offset.reset";
 
 /// Everything that is unusable in a properties file. Contains no passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,6 +104,10 @@ pub struct ServiceProperties {
     pub client: KafkaSettings,
     /// `max.poll.records`, as it was written.
     pub poll_records: Option<String>,
+    /// `group.id`.
+    pub group_id: Option<String>,
+    /// `auto.offset.reset`, as it was written.
+    pub offset_reset: Option<String>,
 }
 
 impl ServiceProperties {
@@ -126,6 +132,11 @@ impl ServiceProperties {
                 "property of the Java client is ignored; in a service, set TENURE_BATCH_RECORDS"
             );
         }
+        for (key, value) in [(GROUP_ID, &self.group_id), (OFFSET_RESET, &self.offset_reset)] {
+            if value.is_some() {
+                tracing::warn!(key, reason = refusal(key), "kafka property is ignored");
+            }
+        }
         self.client
     }
 
@@ -149,6 +160,10 @@ impl ServiceProperties {
         }
 
         let poll_records = properties.take(POLL_RECORDS);
+        let group_id = properties.take(GROUP_ID);
+        let topic_offset_reset = properties.take("topic.auto.offset.reset");
+        let offset_reset = properties.take(OFFSET_RESET).or(topic_offset_reset);
+
         jaas::translate(&mut properties);
         stores::translate(&mut properties);
         properties.translate_tls_versions();
@@ -160,7 +175,7 @@ impl ServiceProperties {
             return Err(PropertiesError { path: None, problems: properties.problems });
         }
         settings.extra = properties.values;
-        Ok(Self { client: settings, poll_records })
+        Ok(Self { client: settings, poll_records, group_id, offset_reset })
     }
 }
 

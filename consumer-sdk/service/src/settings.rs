@@ -70,10 +70,16 @@ pub struct Settings {
     pub(crate) has_lease_ttl: bool,
     /// `TENURE_LEASE_CHECK`: with `off`, late writes are sent and the database refuses them. Default `on`.
     pub lease_check: LeaseCheck,
-    /// `TENURE_RESET_POLICY`: where a partition without an offset starts. Default `earliest`.
+    /// `TENURE_RESET_POLICY`: where a partition without an offset starts. Default: Kafka's `auto.offset.reset`, or
+    /// `earliest`.
     pub reset_policy: ResetPolicy,
-    /// `TENURE_SUCCEEDS`: the Kafka consumer group that this service takes over.
+    /// What `reset_policy` is unless the user chooses it. `None` if the variable is set.
+    pub(crate) default_reset_policy: Option<ResetPolicy>,
+    /// `TENURE_SUCCEEDS`: the Kafka consumer group that this service takes over, or `none`. By default, a partition without
+    /// an offset continues at that of the group of Kafka's `group.id`, or else of the service's name.
     pub succeeds: Option<String>,
+    /// Kafka's `group.id`.
+    pub(crate) kafka_group: Option<String>,
     /// `TENURE_SETTLING_PERIOD`: how long that group must have been empty. Default 30 s.
     pub settling_period: Duration,
     /// `TENURE_MIRROR`: the Kafka consumer group that receives a copy of the offsets.
@@ -166,7 +172,9 @@ impl Settings {
             has_lease_ttl: false,
             lease_check: LeaseCheck::On,
             reset_policy: ResetPolicy::Earliest,
+            default_reset_policy: Some(ResetPolicy::Earliest),
             succeeds: None,
+            kafka_group: None,
             settling_period: Duration::from_secs(30),
             mirror: None,
             batch: Limits::DEFAULT,
@@ -236,6 +244,11 @@ impl Settings {
     /// The deadline of a handler on a home with these abilities.
     pub(crate) fn handler_deadline(&self, abilities: Abilities) -> Option<Duration> {
         if abilities.has_server { Some(self.deadline()) } else { self.chosen_deadline() }
+    }
+
+    /// Whether the policy was set for this service. A properties file does not count, because it survives a rename.
+    pub(crate) fn has_chosen_reset_policy(&self) -> bool {
+        self.default_reset_policy != Some(self.reset_policy)
     }
 
     fn poll_interval(&self) -> Option<Duration> {

@@ -1,5 +1,6 @@
 //! Settings of a consumer.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -160,6 +161,7 @@ impl ConsumerBuilder<CoordinatorOffsets> {
             source,
             settings: Settings {
                 reset: ResetPolicy::default(),
+                awaiting_offsets: BTreeMap::new(),
                 read_ahead: ReadAhead::default(),
                 topics_interval: Duration::from_secs(30),
                 on_error: ErrorPolicy::default(),
@@ -443,6 +445,15 @@ impl<S: FencedSink> ConsumerBuilder<S> {
     #[must_use]
     pub fn reset_policy(mut self, policy: ResetPolicy) -> Self {
         self.parts().settings.reset = policy;
+        self.await_offsets(BTreeMap::new())
+    }
+
+    /// Makes the partitions of these topics wait for an offset, each with its reason. A later reset policy or predecessor
+    /// cancels this.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn await_offsets(mut self, topics: BTreeMap<TopicName, String>) -> Self {
+        self.parts().settings.awaiting_offsets = topics;
         self
     }
 
@@ -619,7 +630,7 @@ impl<S: FencedSink> ConsumerBuilder<S> {
     #[must_use]
     pub fn succeeds(mut self, predecessor: Arc<dyn Predecessor>) -> Self {
         self.parts().predecessor = Some(predecessor);
-        self
+        self.await_offsets(BTreeMap::new())
     }
 
     /// Calls `hook` before each step of acquiring a partition, and waits for it. Intended for tests and tracing.

@@ -1,10 +1,11 @@
 //! What all grants of a consumer share.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tenure_model::{Clock, Epoch, Partition};
+use tenure_model::{Clock, Epoch, Partition, TopicName};
 use tokio::sync::Notify;
 
 use super::home::{AnyHome, LettersAtHome};
@@ -31,6 +32,8 @@ use crate::source::{ReadAhead, RecordSource, ResetPolicy};
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) reset: ResetPolicy,
+    /// The topics to which `reset` does not apply, with the reason why their partitions wait for an offset.
+    pub(crate) awaiting_offsets: BTreeMap<TopicName, String>,
     pub(crate) read_ahead: ReadAhead,
     pub(crate) topics_interval: Duration,
     pub(crate) on_error: ErrorPolicy,

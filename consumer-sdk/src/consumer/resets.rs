@@ -29,9 +29,22 @@ impl Scope {
         &self,
         verified: Option<Verified>,
     ) -> Result<NextOffset, StepError> {
+        let (parts, Grant { topic, partition, .. }) = (&self.running.parts, &self.grant);
+        if let Some(reason) = parts.settings.awaiting_offsets.get(topic) {
+            return Err(StepError::Frozen { error: reason.clone() });
+        }
+
+        if let Some(next) = self.position_before_restore() {
+            tracing::warn!(offset = %next, "the restored coordinator has no offset; resuming where this process was");
+            return Ok(next);
+        }
+
+        // Another member had this partition before the restore, at an unknown offset. Its end would skip records.
+        let is_lost = self.running.coordinator.was_restored()
+            && parts.settings.reset == ResetPolicy::Latest
+            && parts.offsets.has_read(partition.topic_id);
         let is_new = verified.is_some_and(|verified| verified.starts_at_earliest());
-        let (parts, topic) = (&self.running.parts, &self.grant.topic);
-        let policy = match is_new || self.running.topics.has_appeared(topic) {
+        let policy = match is_lost || is_new || self.running.topics.has_appeared(topic) {
             true => ResetPolicy::Earliest,
             false => parts.settings.reset,
         };
@@ -39,7 +52,13 @@ impl Scope {
             let error = "the home has no offset and the reset policy is none: `tenure offsets reset` sets one";
             return Err(StepError::Frozen { error: error.to_owned() });
         }
-        Ok(parts.source.start(topic, self.grant.partition, policy).await?)
+        Ok(parts.source.start(topic, *partition, policy).await?)
+    }
+
+    /// Where this process was in the partition, if the coordinator was restored since it first joined.
+    pub(super) fn position_before_restore(&self) -> Option<NextOffset> {
+        let position = self.running.parts.offsets.last_position(self.grant.partition);
+        position.filter(|_| self.running.coordinator.was_restored())
     }
 
     /// Finds the offset that an operator means, with the home `at` an offset.

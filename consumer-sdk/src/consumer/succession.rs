@@ -24,7 +24,7 @@ impl Scope {
 
         // An operator's reset takes precedence.
         if let Some(to) = predecessor.final_offset(&self.grant, home).await.map_err(waiting)?
-            && home.is_none_or(|home| home < to)
+            && home.or_else(|| self.position_before_restore()).is_none_or(|known| known < to)
             && tools.reset.is_none()
         {
             // With the coordinator as home, only `set_first_offset` commits.

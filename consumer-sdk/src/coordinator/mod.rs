@@ -58,6 +58,11 @@ pub(crate) trait Coordinator: Send + Sync + 'static {
         false
     }
 
+    /// Whether the cluster was restored since this process first joined it.
+    fn was_restored(&self) -> bool {
+        false
+    }
+
     /// The topics of a group, without those that it knows to be deleted.
     async fn topics(
         &self,
@@ -197,6 +202,10 @@ impl Coordinator for SessionCoordinator {
 
     fn may_drop_topics(&self) -> bool {
         self.session.may_drop_topics()
+    }
+
+    fn was_restored(&self) -> bool {
+        self.session.was_restored()
     }
 
     async fn topics(

@@ -103,6 +103,8 @@ struct Shared {
     trackers: DashMap<(Partition, Epoch), Arc<Tracker>>,
     /// Everything before it was done by this process, under grants that are over.
     done: DashMap<Partition, NextOffset>,
+    /// Where the last grant of each partition ended. After a rewind, that is below `done`.
+    last_positions: DashMap<Partition, NextOffset>,
     counters: Arc<Counters>,
     commit_interval: Duration,
     mirror: RwLock<Option<Arc<dyn OffsetMirror>>>,
@@ -122,6 +124,7 @@ impl CoordinatorOffsets {
             coordinator: RwLock::new(None),
             trackers: DashMap::new(),
             done: DashMap::new(),
+            last_positions: DashMap::new(),
             counters,
             commit_interval,
             mirror: RwLock::new(None),
@@ -156,10 +159,21 @@ impl CoordinatorOffsets {
         if let Some((_, tracker)) = self.shared.trackers.remove(&(partition, epoch)) {
             tracker.close();
             if let Some(low_water) = tracker.low_water() {
+                self.shared.last_positions.insert(partition, low_water);
                 let mut done = self.shared.done.entry(partition).or_insert(low_water);
                 *done = low_water.max(*done);
             }
         }
+    }
+
+    /// Where the last grant of `partition` ended in this process.
+    pub(crate) fn last_position(&self, partition: Partition) -> Option<NextOffset> {
+        self.shared.last_positions.get(&partition).map(|next| *next)
+    }
+
+    /// Whether this process has had a grant with an offset in the topic.
+    pub(crate) fn has_read(&self, topic_id: tenure_model::TopicId) -> bool {
+        self.shared.last_positions.iter().any(|entry| entry.key().topic_id == topic_id)
     }
 
     /// What was done is wanted again.

@@ -118,6 +118,7 @@ impl Prepared {
             contact: Arc::default(),
             continue_for: extensions.continue_for,
             may_drop_topics: false.into(),
+            was_restored: false.into(),
             rollout: tokio::sync::watch::Sender::default(),
         });
         let client = CoordinatorClient::by(config.coordinators.clone(), transport.clone());
@@ -323,6 +324,7 @@ impl Driver {
             contact.set_displaced(machine.is_displaced());
             contact.permit(machine.may_continue(), machine.may_hand_over());
             self.view.may_drop_topics.store(machine.may_drop_topics(), Ordering::Relaxed);
+            self.view.was_restored.store(machine.was_restored(), Ordering::Relaxed);
             self.publish_rollout();
             for output in outputs {
                 self.apply(output);

@@ -44,6 +44,7 @@ pub(super) struct View {
     pub(super) contact: Arc<Contact>,
     pub(super) continue_for: Duration,
     pub(super) may_drop_topics: AtomicBool,
+    pub(super) was_restored: AtomicBool,
     pub(super) rollout: watch::Sender<Rollout>,
 }
 
@@ -122,6 +123,11 @@ impl SessionHandle {
     /// Whether the coordinator accepts deleted topics and an empty subscription.
     pub(crate) fn may_drop_topics(&self) -> bool {
         self.view.may_drop_topics.load(Ordering::Relaxed)
+    }
+
+    /// Whether the cluster was restored since this process first joined it.
+    pub(crate) fn was_restored(&self) -> bool {
+        self.view.was_restored.load(Ordering::Relaxed)
     }
 
     pub(crate) fn rollout(&self) -> watch::Receiver<Rollout> {

@@ -379,6 +379,7 @@ pub struct Machine {
     member_epoch: Option<MemberEpoch>,
     /// Highest incarnation of the cluster that was joined; 0: none yet.
     incarnation: u64,
+    was_restored: bool,
     /// Whether a `Join` of the present membership may have arrived.
     join_sent: bool,
     leaving: bool,
@@ -408,6 +409,7 @@ impl Machine {
             was_refused: false,
             member_epoch: None,
             incarnation: 0,
+            was_restored: false,
             join_sent: false,
             leaving: false,
             agreed: Agreed::default(),
@@ -497,6 +499,12 @@ impl Machine {
     #[must_use]
     pub const fn may_drop_topics(&self) -> bool {
         self.feature_level >= LEVEL_MIN
+    }
+
+    /// Whether the cluster was restored since this machine first joined it.
+    #[must_use]
+    pub const fn was_restored(&self) -> bool {
+        self.was_restored
     }
 
     /// Whether [`Act::Stopping`] can reach the coordinator now.

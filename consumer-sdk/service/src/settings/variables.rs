@@ -45,7 +45,7 @@ const VARIABLES: &[(&str, Setter)] = variables! { |text|
     "TENURE_HTTP_LISTEN" => http_listen = Some(listen_address(text)?),
     "TENURE_LEASE_TTL" => lease = LeaseSettings::for_ttl(duration(text)?.as_millis().try_into()?).validate()?; has_lease_ttl = true,
     "TENURE_LEASE_CHECK" => lease_check = if switch(text)? { LeaseCheck::On } else { LeaseCheck::Off },
-    "TENURE_RESET_POLICY" => reset_policy = reset_policy(text)?,
+    "TENURE_RESET_POLICY" => reset_policy = reset_policy(text)?; default_reset_policy = None,
     "TENURE_SUCCEEDS" => succeeds = Some(text.into()),
     "TENURE_SETTLING_PERIOD" => settling_period = duration(text)?,
     "TENURE_MIRROR" => mirror = Some(text.into()),

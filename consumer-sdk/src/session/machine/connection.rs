@@ -440,6 +440,7 @@ impl Machine {
             self.member_epoch = Some(member_epoch);
             out.push(Output::Joined { member: self.member.clone(), member_epoch });
         }
+        self.was_restored |= self.incarnation != 0 && joined.incarnation > self.incarnation;
         self.incarnation = self.incarnation.max(joined.incarnation);
         self.lengths = lengths;
         self.agreed.may_continue = joined.may_continue && !self.settings.continue_for.is_zero();

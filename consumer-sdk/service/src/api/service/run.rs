@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use axum::Router;
 use futures::future::BoxFuture;
-use tenure_kafka::{KafkaGroup, KafkaMirror, KafkaPredecessor, KafkaSource};
+use tenure_kafka::{KafkaMirror, KafkaSource};
 use tenure_sdk::consumer::local::ReadFences;
 use tenure_sdk::model::TopicName;
 use tenure_sdk::source::RecordSource;
@@ -105,6 +105,7 @@ impl<X: Transaction> Plan<X> {
         let topics = routes.named();
         let pattern = routes.pattern();
         settings.has_one_topic = topics.len() == 1 && pattern.is_none();
+        let is_kafka = source.is_none();
         let source = source.map_or_else(|| kafka_source(&settings), Ok)?;
         ensure!(!settings.coordinators.is_empty(), "no coordinator is set");
 
@@ -141,13 +142,14 @@ impl<X: Transaction> Plan<X> {
         startup::keys::install(&home, routes.parallel_keys_max(), &settings).await?;
         startup::exposure::warn(&home).await;
         let read = matched.as_ref().unwrap_or(&topics);
-        startup::renamed::warn(&home, &*source, read, &settings.group).await;
+        let builder = builder(&settings, topics.clone(), Arc::clone(&source))?;
+        let decide = startup::position::decide(builder, &home, &source, is_kafka, read, &settings);
+        let builder = Box::pin(decide).await?;
         tracing::info!(group = %settings.group, "startup checks passed");
 
-        let orphans = Orphans::new(Arc::clone(&source), &settings);
+        let orphans = Orphans::new(source, &settings);
         let awaited = topics.iter().filter(|topic| settings.awaits(topic)).cloned().collect();
-        let mut builder =
-            builder(&settings, topics, source)?.hand_over(true).await_topics(awaited, missing);
+        let mut builder = builder.hand_over(true).await_topics(awaited, missing);
         for (name, selects) in routes.named_patterns() {
             builder = builder.topics_where_named(name, selects);
         }
@@ -230,10 +232,6 @@ fn builder(
     }
     if let Some(instance) = &settings.instance_id {
         builder = builder.instance_id(instance.clone());
-    }
-    if let Some(group) = &settings.succeeds {
-        let predecessor = KafkaPredecessor::new(KafkaGroup::new(&settings.kafka, group)?);
-        builder = builder.succeeds(Arc::new(predecessor.settling_period(settings.settling_period)));
     }
     if let Some(group) = &settings.mirror {
         builder = builder.mirror(Arc::new(KafkaMirror::new(&settings.kafka, group)?));

@@ -124,6 +124,7 @@ class PoolTest extends Fixture {
       execute(gate, "SELECT pg_advisory_lock(1)");
       for (int number = 1; number < 20; number++) {
         Service other = new Service(name + "_" + number, pool).set("lease-ttl", "2m");
+        other.set("reset-policy", "earliest");
         others.add(other.on(name, Long.class, Fixture::bill).start());
       }
       blocked.start();

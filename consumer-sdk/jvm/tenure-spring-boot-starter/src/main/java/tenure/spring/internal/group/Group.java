@@ -96,6 +96,9 @@ public final class Group {
     settings.putAll(configured);
     checkSettings();
     derive("reset-policy", ConsumerConfig.AUTO_OFFSET_RESET_CONFIG);
+    if (!context.getBean(TenureProperties.class).succession() && setting("succeeds").isEmpty()) {
+      settings.put("succeeds", "none");
+    }
     if (setting("batch-records").isEmpty()) {
       numbers(ConsumerConfig.MAX_POLL_RECORDS_CONFIG)
           .min()

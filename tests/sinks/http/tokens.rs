@@ -39,13 +39,13 @@ fn signed(grant: Grant, key: &SigningKey, resource: &str, epoch: u64) -> Grant {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn default_receiver_raises_no_fence_and_names_the_choices() {
+async fn default_receiver_raises_no_fence() {
     let Some(service) = Service::start(Mode::Right, Receiver::default()).await else { return };
 
     let refused = service.sink(HttpSettings::default()).register(&grant("eve", 3)).await.map(drop);
 
     let Err(SinkError::Misconfigured(why)) = refused else { panic!("{refused:?}") };
-    assert!(why.contains("Tokens::ToRaise") && why.contains("Tokens::Ignored"), "{why}");
+    assert!(why.contains(r#"as "token": see docs/reference/sinks/http.md"#), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -20,6 +20,34 @@ async fn refund(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
 }
 
 #[test]
+fn retry_in_code_is_refused_while_the_group_is_paused_or_fenced() {
+    async fn accept(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
+        tx.execute("INSERT INTO bills VALUES ($1)", &[cents.value()]).await?;
+        Ok(())
+    }
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    pipeline.produce(0, &["-1", "2"]);
+    let running = start(pipeline.service(&[]).on(&*pipeline.name, bill));
+    pipeline.db.reaches(BILLS, "2");
+    running.stop();
+    let retry_all = || {
+        let service = pipeline.service(&[]).on(&*pipeline.name, accept);
+        RUNTIME.block_on(async { service.dead_letters().await?.retry_all().await }).unwrap()
+    };
+
+    let fence = format!("fence @ --sink postgres={} --wait", pipeline.db.url);
+    for (stop, end) in [("pause @", "resume @"), (&fence, "unfence @")] {
+        pipeline.operate(stop);
+        let report = retry_all();
+        assert!(report.handled == 0 && report.failed[0].1.contains("is paused"), "{report:?}");
+        pipeline.operate(end);
+    }
+
+    assert_eq!(retry_all().handled, 1);
+    assert_eq!(pipeline.db.sql(BILLS), "-1 2");
+}
+
+#[test]
 fn rejected_and_undecodable_records_are_listed_and_retried_once() {
     let Some(pipeline) = bills_pipeline(2) else { return };
     let hostile = "'); DROP TABLE bills; --\\\0ü";

@@ -13,7 +13,7 @@ use tenure_kafka::KafkaSettings;
 use tenure_sdk::Limits;
 use tenure_sdk::lease::LeaseCheck;
 use tenure_sdk::model::{GroupId, InstanceId, LabelName, LeaseSettings, TopicName};
-use tenure_sdk::session::Credentials;
+use tenure_sdk::session::{CoordinatorClient, Credentials};
 use tenure_sdk::sink::{Login, SinkError};
 use tenure_sdk::source::ResetPolicy;
 
@@ -28,6 +28,9 @@ pub(crate) const CONTINUE_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// After how long without a heartbeat such a service is replaced, unless its lease is set.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// The default of `TENURE_COORDINATORS`.
+const COORDINATOR: &str = "127.0.0.1:7400";
 
 /// The default of `TENURE_CONNECTIONS_MAX`.
 const CONNECTIONS_MAX: u16 = 16;
@@ -162,7 +165,7 @@ impl Settings {
             database_url: None,
             database_login: Login::default(),
             kafka: KafkaSettings::new(""),
-            coordinators: vec!["127.0.0.1:7400".into()],
+            coordinators: vec![COORDINATOR.into()],
             local: false,
             credentials: None,
             instance_id: None,
@@ -249,6 +252,14 @@ impl Settings {
     /// Whether the policy was set for this service. A properties file does not count, because it survives a rename.
     pub(crate) fn has_chosen_reset_policy(&self) -> bool {
         self.default_reset_policy != Some(self.reset_policy)
+    }
+
+    /// A client of the coordinators, unless they are the default or the mode is local.
+    pub(crate) fn chosen_coordinator(&self) -> Option<CoordinatorClient> {
+        if self.local || self.coordinators.iter().all(|address| address == COORDINATOR) {
+            return None;
+        }
+        Some(CoordinatorClient::identified(self.coordinators.clone(), self.credentials.clone()))
     }
 
     fn poll_interval(&self) -> Option<Duration> {

@@ -440,6 +440,36 @@ impl CoordinatorClient {
         Ok(status.await?.feature_level >= super::config::LEVEL_MIN)
     }
 
+    /// Whether an operator has paused the partition, or fenced its group.
+    ///
+    /// # Errors
+    ///
+    /// As [`CoordinatorClient::call`].
+    #[doc(hidden)]
+    pub async fn is_paused(
+        &self,
+        group: &GroupId,
+        partition: Partition,
+        deadline: Duration,
+    ) -> Result<bool, CallError> {
+        let request = v1::QueryGroupRequest {
+            group: group.to_string(),
+            topic: partition.topic_id.to_string(),
+            index: Some(partition.index.get()),
+            ..Default::default()
+        };
+        let response = self
+            .call(Repeat::Safe, deadline, |channel| {
+                let request = request.clone();
+                async move {
+                    let mut client = v1::ownership_client::OwnershipClient::new(channel);
+                    client.query_group(request).await.map(tonic::Response::into_inner)
+                }
+            })
+            .await?;
+        Ok(response.partitions.iter().any(|info| info.paused))
+    }
+
     /// Returns a group without its partitions.
     pub(crate) async fn overview(
         &self,

@@ -2,9 +2,12 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context, Error, Result, anyhow};
+use anyhow::{Context, Error, Result, anyhow, bail};
 use tenure_sdk::grant::Grant;
+use tenure_sdk::model::{ErrorCode, Partition};
+use tenure_sdk::session::{CallError, CoordinatorClient};
 use tenure_sdk::sink::{BoxError, FenceStore, SinkError};
 use tenure_stored::{Change, Disclosure};
 
@@ -20,9 +23,15 @@ use crate::worker::Worker;
 /// A letter's route, its entry unless it is skipped, and its deletion.
 type PreparedRetry<X> = (Arc<dyn Route<X>>, Vec<Entry>, Change);
 
-/// The dead letters of a service. Needs only the database, and works while the service runs elsewhere.
+const COORDINATOR_CALL_MAX: Duration = Duration::from_secs(10);
+
+/// The dead letters of a service. Works while the service runs elsewhere.
+///
+/// If coordinators are set, a retry refuses the letters of a partition that is paused or fenced. Otherwise it needs only the
+/// database.
 pub struct DeadLetters<X: Transaction> {
     pub(crate) worker: Worker<X>,
+    pub(crate) coordinator: Option<CoordinatorClient>,
 }
 
 /// The result of [`DeadLetters::retry_all`].
@@ -92,6 +101,10 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
     async fn retry_as(&self, claim: &mut Claim<H>, id: &str) -> Result<Result<(), BoxError>> {
         let (route, entries, change) = match self.prepare(&claim.grant, id).await {
             Ok(prepared) => prepared,
+            // Each further letter would wait as long.
+            Err(error) if error.is::<CallError>() => bail!(
+                "cannot find out whether the group is paused: {error}; to retry regardless, set no coordinators"
+            ),
             Err(error) => return Ok(Err(error)),
         };
         let record = entries.first().map(|entry| Arc::clone(&entry.record));
@@ -123,6 +136,10 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
 
         // A replay may have handled the letter just before the offset was read.
         let letter = self.get(id).await?;
+        if self.is_paused(letter.record.partition).await? {
+            return Err("its partition is paused or its group is fenced: end that first, as `tenure why` shows".into());
+        }
+
         let route = Arc::clone(&self.worker.topic(&letter.record.topic)?.route);
         let record =
             Delivery::new(letter.record, &Arc::new(grant.clone()), Origin::Letter, u32::MAX);
@@ -136,6 +153,17 @@ impl<X: Transaction<Home = H>, H: Home<Tx = X, Sink = H> + FenceStore> DeadLette
             },
         };
         Ok((route, entries, Change::TakeLetter(letter.id)))
+    }
+
+    async fn is_paused(&self, partition: Partition) -> Result<bool, CallError> {
+        let Some(coordinator) = &self.coordinator else { return Ok(false) };
+
+        match coordinator.is_paused(&self.worker.group, partition, COORDINATOR_CALL_MAX).await {
+            Err(CallError::Refused(refused)) if refused.code == ErrorCode::UnknownGroup => {
+                Ok(false)
+            }
+            paused => paused,
+        }
     }
 
     fn table(&self) -> &LetterTable {

@@ -234,7 +234,8 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
     ///
     /// If the database is not usable.
     pub async fn dead_letters(self) -> Result<DeadLetters<X>> {
-        Ok(DeadLetters { worker: self.plan.into_worker().await? })
+        let coordinator = self.plan.settings.chosen_coordinator();
+        Ok(DeadLetters { worker: self.plan.into_worker().await?, coordinator })
     }
 }
 

@@ -11,7 +11,9 @@ pub const WARNING: &str = "other roles can write Tenure's tables";
 /// the roles that a mere user of the tables inherits from.
 #[must_use]
 pub fn query(fence_table: &str) -> String {
-    let [fence, leader_epochs] = [identifier(fence_table), format!("{fence_table}_leader_epoch")];
+    let fence = identifier(fence_table);
+    let [leader_epochs, markers] =
+        ["leader_epoch", "done"].map(|name| format!("{fence_table}_{name}"));
     format!(
         "WITH exposed AS (
             SELECT c.oid::regclass::text COLLATE \"C\" AS name,
@@ -20,7 +22,7 @@ pub fn query(fence_table: &str) -> String {
             WHERE c.oid IN (
                 to_regclass({}), to_regclass({}), to_regclass('tenure_dead_letter'), to_regclass('tenure_deferred'),
                 to_regclass('tenure_retried'), to_regclass('tenure_outbox'), to_regclass('tenure_outbox_topic'),
-                to_regclass('tenure_schema')
+                to_regclass('tenure_schema'), to_regclass({})
             ) AND given.privilege_type IN ('INSERT', 'UPDATE', 'DELETE', 'TRUNCATE') AND CASE
                 WHEN given.grantee = 0 THEN true
                 WHEN given.grantee = c.relowner THEN false
@@ -34,7 +36,8 @@ pub fn query(fence_table: &str) -> String {
         )
         SELECT string_agg(DISTINCT grantee, ', '), string_agg(DISTINCT name, ', ') FROM exposed HAVING count(*) > 0",
         quoted(&fence),
-        quoted(&leader_epochs)
+        quoted(&leader_epochs),
+        quoted(&markers)
     )
 }
 

@@ -11,6 +11,7 @@ use tenure_sdk::sink::rows::{Columns, text};
 use super::many::leader_epoch;
 use super::own::RELEASE_SNAPSHOT;
 use super::{Frame, Holder, Move, Scoping, Statements, Terms};
+use crate::closed::closed;
 use crate::settings::{Timeouts, millis};
 use crate::sql::{self, identifier, quoted};
 
@@ -52,7 +53,7 @@ impl Statements {
         format!(
             "SELECT set_config('search_path', relnamespace::regnamespace::text, true) FROM pg_class WHERE oid = to_regclass({}); {}",
             quoted(&identifier(table)),
-            sql::parallel_keys(table)
+            closed(&sql::parallel_keys(table))
         )
     }
 

@@ -7,7 +7,7 @@ use tenure_sdk::grant::{Grant, Resource};
 use tenure_sdk::sink::{Enforcement, FenceRow, FenceStore, SinkError, StoredLeaderEpoch, Takeover};
 #[cfg(feature = "sink-mysql")]
 use tenure_sink_mysql::{MysqlSettings, MysqlSink};
-use tenure_sink_postgres::{PostgresSettings, PostgresSink};
+use tenure_sink_postgres::{Driver as _, PostgresSettings, PostgresSink};
 #[cfg(feature = "sink-redis")]
 use tenure_sink_redis::{RedisSettings, RedisSink};
 use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
@@ -60,7 +60,12 @@ impl SinkUrl {
         let connected = match self {
             Self::Postgres(url) => {
                 let settings = PostgresSettings { name, table, ..Default::default() };
-                PostgresSink::connect_to(url, settings).await.map(Database::Postgres)
+                let connected = PostgresSink::connect_to(url, settings).await;
+
+                // A fence handles no record, and must also stop an owner whose keys run in parallel.
+                connected
+                    .inspect(|sink| sink.statements().declare_marker_reader())
+                    .map(Database::Postgres)
             }
             #[cfg(feature = "sink-mysql")]
             Self::Mysql(options) => {

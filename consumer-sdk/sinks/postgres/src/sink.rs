@@ -234,7 +234,12 @@ impl FenceStore for PostgresSink {
     }
 
     async fn raise(&self, grant: &Grant) -> Result<FenceRow, SinkError> {
-        let row = fence_row(&self.alone(grant, self.settings().register(grant)).await?)?;
+        let text = format!(
+            "{}; {}",
+            self.statements.admit_registration(),
+            self.settings().register(grant)
+        );
+        let row = fence_row(&self.alone(grant, text).await?)?;
         row.ok_or_else(|| SinkError::Misconfigured("the registration returned no row".into()))
     }
 

@@ -1,4 +1,4 @@
-//! Follows the Java steps of `docs/tutorial.md` in an empty directory, and compiles the guides' classes with them.
+//! Follows `docs/tutorials/java.md` in an empty directory, and compiles the guides' classes with it.
 
 use std::fs;
 use std::path::Path;
@@ -15,14 +15,12 @@ use super::jdbc_url;
 /// The pages in `docs/develop` whose Java blocks build on the tutorial.
 const GUIDES: [&str; 5] = ["services.md", "errors.md", "slow-work.md", "publishing.md", "java.md"];
 
-/// Maven prints this to reset the colors, even in batch mode.
-const RESET: &str = "\x1b[0m";
-
-/// Stops at the first failure and leaves no process behind. The JVM extracts its library to `tmp`.
+/// The JVM extracts its library to `tmp`.
 const PROLOGUE: &str = r#"
-set -eu
-trap 'kill -KILL $(jobs -p) 2> /dev/null || true' EXIT
-PATH=$(dirname "$TENURE_BIN"):$(dirname "$PSQL"):$PATH
+source "$CLONE/tests/docs/reader.sh"
+PATH=$(dirname "$PSQL"):$PATH
+bill_count() { psql -XAt -c 'SELECT count(*) FROM bills' "${JDBC_URL#jdbc:}"; }
+
 mkdir tmp
 export JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Djava.io.tmpdir=$PWD/tmp"
 
@@ -75,8 +73,6 @@ fn follow(maven: &str) {
         return;
     };
     let (root, work) = (Path::new("..").canonicalize().unwrap(), tempfile::tempdir().unwrap());
-    let page = fs::read_to_string(root.join("docs/tutorial.md")).unwrap();
-    let steps = save_files(&java_steps(&page), work.path());
 
     for name in GUIDES {
         let guide = fs::read_to_string(root.join("docs/develop").join(name)).unwrap();
@@ -87,7 +83,8 @@ fn follow(maven: &str) {
     }
 
     let mut bash = Command::new("bash");
-    bash.args(["-c", &format!("{maven}{PROLOGUE}{steps}")]).current_dir(&work);
+    bash.args(["-c", &format!("{maven}{PROLOGUE}follow docs/tutorials/java.md")]);
+    bash.current_dir(&work);
     bash.env("CLONE", root).env("TENURE_BIN", tenure_bin().canonicalize().unwrap());
     bash.env("PSQL", Postgres::shared().unwrap().psql(&db.name).get_program());
     bash.env("JDBC_URL", jdbc_url(&db)).env("TEST_JDBC_URL", jdbc_url(&test_db));
@@ -102,43 +99,14 @@ fn follow(maven: &str) {
     }
 
     let output = shell.lines().join("\n");
-    let logs = ["first.log", "second.log"].map(|log| fs::read_to_string(work.path().join(log)));
-    assert!(status.is_some_and(|status| status.success()), "{status:?}\n{output}\n{logs:?}");
-    for line in ["0 lost, 0 duplicated", "drill passed"] {
-        assert!(output.lines().any(|found| found.trim_start_matches(RESET) == line), "{output}");
-    }
-    assert!(output.contains("late write refused"), "{output}");
+    assert!(status.is_some_and(|status| status.success()), "{status:?}\n{output}");
 
     let mut left = fs::read_dir(work.path().join("tmp")).unwrap().flatten();
     let is_ours = |file: &fs::DirEntry| file.file_name().to_string_lossy().starts_with("tenure");
     assert!(left.find(is_ours).is_none(), "a killed JVM has left its library behind");
 }
 
-/// Returns the tutorial without the sections of other languages.
-fn java_steps(page: &str) -> String {
-    page.split("\n##")
-        .filter(|section| !matches!(section.lines().next(), Some("# Rust" | "# Python")))
-        .collect()
-}
-
-/// Saves each block that names a file in its first line, and returns the commands of the others.
-fn save_files(page: &str, directory: &Path) -> String {
-    let mut commands = String::new();
-    for block in page.split("```").skip(1).step_by(2) {
-        let (language, text) = block.split_once('\n').unwrap();
-        match language {
-            "sh" => commands.push_str(text),
-            "console" => {
-                commands
-                    .extend(text.split_inclusive('\n').filter_map(|line| line.strip_prefix("$ ")));
-            }
-            "java" | "xml" => save_file(text, directory),
-            other => panic!("cannot run a block in {other:?}"),
-        }
-    }
-    commands
-}
-
+/// Saves a block under the name in its first line.
 fn save_file(text: &str, directory: &Path) {
     let file = directory.join(text.split_whitespace().nth(1).unwrap());
     fs::create_dir_all(file.parent().unwrap()).unwrap();

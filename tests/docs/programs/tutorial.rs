@@ -1,3 +1,3 @@
-//! The service of docs/tutorial.md.
+//! The service of docs/tutorials/rust.md.
 
-include!(concat!(env!("OUT_DIR"), "/docs_tutorial_md_0.rs"));
+include!(concat!(env!("OUT_DIR"), "/docs_tutorials_rust_md_0.rs"));

@@ -21,15 +21,16 @@ from world import ROOT, TIMEOUT, Process, eventually
 
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
 
-TUTORIAL = ROOT / "docs/tutorial.md"
+TUTORIAL = ROOT / "docs/tutorials/python.md"
 
-# Stops at the first failure. The extension module of the tests stands in for that of `./try`.
-PROLOGUE = """
-set -eu
+# The extension module of the tests stands in for that of `./try`.
+READER = """
+source "$CLONE/tests/docs/reader.sh"
 export CARGO_TARGET_DIR=$PWD/../target PIP_CONSTRAINT=$CLONE/tests/python/requirements.txt
 cargo() { install -D "$MODULE" "$CARGO_TARGET_DIR/try/libtenure_python.so"; }
 export -f cargo
 unset PYTHONPATH
+follow docs/tutorials/python.md
 """
 
 TESTS_OF_THE_FIXTURE = """
@@ -85,21 +86,6 @@ def named_blocks() -> dict[str, str]:
     return files
 
 
-def tutorial_blocks():
-    sections = TUTORIAL.read_text().split("\n##")
-    steps = "".join(each for each in sections if not each.startswith(("# Rust\n", "# Java\n")))
-    return re.findall(r"^```(\w+)\n(.*?)^```", steps, re.MULTILINE | re.DOTALL)
-
-
-def commands(language, block):
-    """What a reader does with a block of the tutorial."""
-    if language == "python":
-        return f"cat > {file_name(block)} << 'END'\n{block}END\n"
-    if language == "console":
-        return "".join(re.findall(r"^\$ (.*\n)", block, re.MULTILINE))
-    return {"sh": block, "diff": ""}[language]
-
-
 @pytest.mark.parametrize(
     ("directory", "problem"),
     [(sys.prefix, "must not replace"), (Path(sys.prefix, "bin"), "not a virtual environment")],
@@ -114,42 +100,33 @@ def test_try_leaves_an_installed_release_alone(directory, problem):
 
 
 def test_tutorial_prints_what_it_shows(tmp_path):
-    programs, work = tmp_path / "bin", tmp_path / "work"
-    programs.mkdir()
+    work = tmp_path / "work"
     work.mkdir()
-    (programs / "tenure").symlink_to(Path(os.environ["TENURE_BIN"]).resolve())
-    path = f"{programs}:{Path(sys.executable).parent}:{os.environ['PATH']}"
+    variables = os.environ | {
+        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+        "CLONE": str(ROOT),
+        "MODULE": _native.__file__,
+        "TENURE_BIN": str(Path(os.environ["TENURE_BIN"]).resolve()),
+    }
 
-    script = PROLOGUE + "".join(commands(*each) for each in tutorial_blocks())
-    variables = os.environ | {"PATH": path, "CLONE": str(ROOT), "MODULE": _native.__file__}
-    with (tmp_path / "shell.log").open("w") as log:
-        options = {"cwd": work, "env": variables, "stdout": log, "stderr": log}
-        shell = subprocess.Popen(["bash", "-c", script], process_group=0, **options)
+    shell = subprocess.Popen(["bash", "-c", READER], cwd=work, env=variables, process_group=0)
     try:
         assert shell.wait(5 * TIMEOUT) == 0
     finally:
         with suppress(ProcessLookupError):
             os.killpg(shell.pid, signal.SIGKILL)
-        for each in tmp_path.rglob("*.log"):
-            print(each, each.read_text()[-2000:], sep="\n")
-
-    for language, block in tutorial_blocks():
-        if language == "console":
-            # The partition and the epochs of a refused write vary.
-            shown = block.partition("\n")[2].partition(" topic=")[0]
-            assert shown in (tmp_path / "shell.log").read_text()
 
 
 def test_tutorial_passes_its_drill_on_postgresql(db, spawn):
     files = {file_name(block): block for block in blocks(TUTORIAL)}
-    [diff] = [block for language, block in tutorial_blocks() if language == "diff"]
+    [diff] = re.findall(r"^```diff\n(.*?)^```", TUTORIAL.read_text(), re.MULTILINE | re.DOTALL)
     for old, new in re.findall(r"^-(.*)\n\+(.*)", diff, re.MULTILINE):
         assert old in files["billing.py"]
         files["billing.py"] = files["billing.py"].replace(old, new)
 
     for name, block in files.items():
         Path(name).write_text(block.replace("sqlite::memory:", db.url))
-    assert spawn(sys.executable, "-m", "pytest", "test_billing.py").wait(TIMEOUT) == 0
+    assert spawn(sys.executable, "drill.py").wait(TIMEOUT) == 0
     assert db.sql("SELECT * FROM bills") == [("c3", 1)]
 
 

@@ -149,6 +149,8 @@ pub struct Settings {
     pub(crate) kafka_file: Option<String>,
     /// Whether the handlers name one topic and no pattern. Set when the service starts.
     pub(crate) has_one_topic: bool,
+    /// Whether any handler has parallel keys.
+    pub(crate) has_parallel_keys: bool,
     /// When the startup checks began. `None` in a drill and for dead letters.
     pub(crate) started_at: Option<Instant>,
 }
@@ -205,6 +207,7 @@ impl Settings {
             consumer: ConsumerSettings::default(),
             kafka_file: None,
             has_one_topic: false,
+            has_parallel_keys: false,
             started_at: None,
         })
     }

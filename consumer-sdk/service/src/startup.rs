@@ -220,10 +220,16 @@ async fn install(
         return Err(Problem::new(Kind::Refused, problem));
     }
 
-    let Some(script) = setup_script(database, letters, outbox).await else {
+    let Some(mut script) = setup_script(database, letters, outbox).await else {
         return Err(Problem::new(Kind::Refused, cause));
     };
-    Err(needs_administrator(&cause, &script, &setup_command(database, outbox)))
+
+    let mut command = setup_command(database, outbox);
+    if settings.has_parallel_keys {
+        script += &format!("\n{}", keys::setup_script(database).await?);
+        command += " --parallel-keys";
+    }
+    Err(needs_administrator(&cause, &script, &command))
 }
 
 fn needs_administrator(cause: &str, script: &str, command: &str) -> Problem {

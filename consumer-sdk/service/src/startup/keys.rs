@@ -74,20 +74,26 @@ async fn provide(database: &impl Home, check: &str, script: &str) -> Result<(), 
         Err(error) => return Err(error.into()),
     };
 
-    let role = database.query("SELECT quote_ident(current_user)").await?;
-    let role = role.last().and_then(|row| text(row, 0)).unwrap_or_default();
     let table = database.fence_table();
-    let script = format!(
-        "{}\n{}\nGRANT SELECT, INSERT, DELETE ON {table}_done TO {role};\n\
-         GRANT EXECUTE ON ROUTINE {table}_enter, {table}_checkpoint TO {role};\n",
-        sql::schema(&table),
-        sql::parallel_keys(&table)
-    );
+    let script = format!("{}\n{}", sql::schema(&table), setup_script(database).await?);
 
     let option = if table == FENCE_DEFAULT { String::new() } else { format!(" --table {table}") };
     Err(needs_administrator(
         &cause,
         &script,
         &format!("tenure sink sql postgres{option} --parallel-keys"),
+    ))
+}
+
+/// What the current role needs beyond the fence.
+pub(super) async fn setup_script(database: &impl Home) -> Result<String, SinkError> {
+    let role = database.query("SELECT quote_ident(current_user)").await?;
+    let role = role.last().and_then(|row| text(row, 0)).unwrap_or_default();
+    let table = database.fence_table();
+
+    Ok(format!(
+        "{}\nGRANT SELECT, INSERT, DELETE ON {table}_done TO {role};\n\
+         GRANT EXECUTE ON ROUTINE {table}_enter, {table}_checkpoint TO {role};\n",
+        sql::parallel_keys(&table)
     ))
 }

@@ -106,6 +106,7 @@ impl<X: Transaction> Plan<X> {
         let pattern = routes.pattern();
         settings.has_one_topic = topics.len() == 1 && pattern.is_none();
         let is_kafka = source.is_none();
+        settings.has_parallel_keys = routes.parallel_keys_max().is_some();
         let source = source.map_or_else(|| kafka_source(&settings), Ok)?;
         ensure!(!settings.coordinators.is_empty(), "no coordinator is set");
 

@@ -1,9 +1,13 @@
 //! The input of a handler that keeps records of several batches, and retries them itself. For `Service` only.
 
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
 use tenure_model::NextOffset;
 
 use super::input::{Batch, Input, Limits};
 use super::log_state::{Mismatch, TruncationPolicy};
+use crate::grant::Grant;
 use crate::partition::Fault;
 use crate::report::WindowState;
 
@@ -12,6 +16,13 @@ impl Input {
     /// As [`Input::next_batch`], while earlier records may still be written. No earlier failure narrows `limits`.
     pub async fn refill(&mut self, limits: &Limits) -> Option<Batch> {
         self.next_within(|_| *limits).await
+    }
+
+    /// Asks the source for the end of the partition. `None` if it is unknown.
+    pub fn find_end(&self) -> BoxFuture<'static, Option<NextOffset>> {
+        let source = Arc::clone(&self.scope.running.parts.source);
+        let Grant { topic, partition, .. } = self.scope.grant.clone();
+        Box::pin(async move { source.find_end(&topic, partition).await })
     }
 
     /// While a record from `offset` on may have ended an earlier run, how many records a batch there may have.

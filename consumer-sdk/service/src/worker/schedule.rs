@@ -117,6 +117,11 @@ impl<X: Transaction> Owner<'_, X> {
         due: Option<&Notify>,
         ending: &Ending<'_>,
     ) -> Result<(), BoxError> {
+        let mut markers = Markers::new(markers);
+        if !markers.is_empty() {
+            markers.note_log_end(feed.find_end().await);
+        }
+
         let context = Arc::clone(&self.context);
         let attempts = Attempts {
             context: &context,
@@ -126,7 +131,6 @@ impl<X: Transaction> Owner<'_, X> {
         };
         let turn = Arc::default();
         let slots = [&context.topic.steps, &context.topic.calls];
-        let markers = Markers::new(markers);
 
         let mut scheduler = Scheduler {
             context: &context,
@@ -208,7 +212,11 @@ impl<'a, 'w, X: Transaction> Scheduler<'a, 'w, X> {
 
     fn tick(&mut self, now: Instant) {
         if matches!(self.intake, Intake::Open) && !self.is_decoding {
-            self.window.pass(self.feed.position());
+            let position = self.feed.position();
+            self.window.pass(position);
+            if self.markers.is_cut(position) {
+                self.intake = Intake::Truncated(position);
+            }
         }
 
         self.is_write_due = true;

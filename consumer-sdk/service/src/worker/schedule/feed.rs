@@ -15,6 +15,10 @@ pub(crate) trait Feed: Send {
 
     fn position(&self) -> NextOffset;
 
+    fn find_end(&self) -> BoxFuture<'static, Option<NextOffset>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// Whether a record that fails or pauses is retried. Otherwise it ends the run.
     fn retries(&self) -> bool {
         true
@@ -42,6 +46,10 @@ impl Feed for Input {
 
     fn position(&self) -> NextOffset {
         Self::position(self)
+    }
+
+    fn find_end(&self) -> BoxFuture<'static, Option<NextOffset>> {
+        Self::find_end(self)
     }
 
     fn follows_lost_owners(&self) -> bool {

@@ -18,6 +18,8 @@ pub(super) struct Markers {
     /// The end of what earlier owners have finished, and its leader epoch.
     inherited: Option<(u64, i32)>,
     leader_epoch: Option<i32>,
+    /// The end of the log, if that was found below the end of what earlier owners have finished.
+    cut_at: Option<NextOffset>,
 }
 
 impl Markers {
@@ -29,6 +31,7 @@ impl Markers {
             recent: Default::default(),
             inherited: end.zip(stored.leader_epoch),
             leader_epoch: end.and(stored.leader_epoch),
+            cut_at: None,
         }
     }
 
@@ -43,6 +46,16 @@ impl Markers {
         self.rows.is_empty()
     }
 
+    /// Compares the rows with the current end of the log.
+    pub(super) fn note_log_end(&mut self, end: Option<NextOffset>) {
+        self.cut_at = end.filter(|end| self.finished().end() > Some(end.get()));
+    }
+
+    /// Whether the log has lost the finished records from `offset` on.
+    pub(super) fn is_cut(&self, offset: NextOffset) -> bool {
+        self.cut_at.is_some_and(|at| offset >= at)
+    }
+
     /// Whether a record was written after a truncation, at an offset below one that an earlier owner has finished.
     ///
     /// Only a new leader truncates a log, and its records have a later epoch than any that existed before.
@@ -51,8 +64,10 @@ impl Markers {
         offset: NextOffset,
         leader_epoch: impl FnOnce() -> Option<i32>,
     ) -> bool {
-        self.inherited
-            .is_some_and(|(end, newest)| offset.get() < end && leader_epoch() > Some(newest))
+        self.is_cut(offset)
+            || self
+                .inherited
+                .is_some_and(|(end, newest)| offset.get() < end && leader_epoch() > Some(newest))
     }
 
     /// The marker that must exist before the next call of `key`, unless [`Markers::sequence`] implies it.

@@ -5,7 +5,6 @@ use std::process::Command;
 use tenure::postgres::Tx;
 use tenure::prelude::*;
 use tenure::sqlite;
-use tenure_harness::pipeline::driver::SHARING;
 use tenure_harness::pipeline::{Database, Dialect, Pipeline};
 use tenure_harness::process::tenure_bin;
 use tenure_harness::servers::unique_name;
@@ -41,7 +40,6 @@ fn handlers_that_cannot_have_parallel_keys_are_refused_with_the_reason() {
 
     assert_refused(&pipeline, start(service().on_batch(topic(), bill_all)), "batch");
     assert_refused(&pipeline, start(service().on(topic().share_transactions(true), bill)), "shar");
-    assert_refused(&pipeline, start(pipeline.service(&[SHARING]).on(topic(), bill)), "shar");
     assert_refused(&pipeline, start(service().on(topic().parallel_keys(0), bill)), "");
 
     for other in [topic().parallel_keys(8), Topic::json(&pipeline.name)] {

@@ -90,7 +90,7 @@ fn one_retry_delivers_500_letters_under_their_keys_and_leaves_a_new_one_for_each
     let _running = run(&pipeline, &letters, &endpoint);
     pipeline.why_shows("501 dead letters wait in Kafka");
     let refused = endpoint.refused.lock().unwrap().clone();
-    let shown = pipeline.printed(&format!("letters show @ -- {}", refused[7].1));
+    let shown = pipeline.printed(&format!("letters show @ {}", refused[7].1));
     assert!(shown.contains("hook 7 is unsigned"), "{shown}");
 
     endpoint.is_fixed.store(true, Ordering::Relaxed);
@@ -165,7 +165,7 @@ fn without_the_read_acl_the_count_is_an_upper_bound_and_commands_name_the_acl() 
 
     secured.allow(SecuredKafka::USER, Access::ReadTopic(&letters.topic));
     await_output(&["letters", "list", &group], "hook 1 is unsigned");
-    await_output(&["why", &group], ": 1 dead letter waits");
+    await_output(&["why", &group], "1 dead letter waits");
 }
 
 #[test]

@@ -126,7 +126,12 @@ impl Services {
             None => Ok(()),
         };
         match moved {
-            Ok(()) => drop(caller.map(|caller| caller.send(result))),
+            Ok(()) => {
+                if let Some(caller) = caller {
+                    // It may have given up.
+                    drop(caller.send(result));
+                }
+            }
             Err(error) => {
                 tracing::debug!(%group, error = error.message, "cannot move the position of the dead letters")
             }

@@ -119,7 +119,9 @@ fn letter_that_is_rejected_again_keeps_its_origin() {
             (name.as_str(), str::from_utf8(value.as_deref().unwrap()).unwrap())
         }));
     assert_eq!(headers[..2], origin);
-    assert!(matches!(headers[2..], [("tenure-group", _), ("tenure-reason", new)] if new != "old"));
+    assert!(
+        matches!(headers[2..], [("tenure-group", _), ("tenure-reason", new), ("tenure-source", _)] if new != "old")
+    );
 }
 
 #[test]

@@ -12,6 +12,7 @@ pub(crate) fn stored_json(stored: StoredLetters) -> Value {
         json["is_upper_bound"] = json!(stored.is_upper_bound);
         json["expires_in_ms"] = json!(stored.expires_in_ms);
         json["removed"] = json!(stored.removed);
+        json["was_replaced"] = json!(stored.was_replaced);
     }
     json
 }

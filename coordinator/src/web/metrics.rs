@@ -199,7 +199,8 @@ const OF_GROUPS: [OfGroup; 29] = [
         |group| Some(seconds(group.stored_letters?.expires_in_ms?)),
     ),
     ("tenure_group_removed_letters", "The most open letters that Kafka has removed", |group| {
-        Some(number(group.stored_letters.filter(|stored| stored.in_topic)?.removed))
+        let stored = group.stored_letters.filter(|stored| stored.in_topic)?;
+        Some(number(stored.removed.max(stored.was_replaced.into())))
     }),
     ("tenure_group_dead_letters_per_minute", "Dead letters in the last minute", |group| {
         Some(number(group.dead_letters.as_ref()?.last_minute))

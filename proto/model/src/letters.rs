@@ -21,6 +21,9 @@ pub const PAGE_MAX: u32 = 200;
 /// The most IDs in one selection, and the most letters that a member changes in one transaction.
 pub const BATCH_MAX: usize = 500;
 
+/// A batch of a retry in a topic that runs for this long is held up by one call.
+pub const SLOW_RETRY_MS: u64 = 15_000;
+
 /// Whether `text` is the ID of a stored record: `TOPIC_ID/INDEX/OFFSET`.
 #[must_use]
 pub fn is_id(text: &str) -> bool {

@@ -6,14 +6,16 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::Value;
 use tenure::prelude::*;
 use tenure::{NoTx, Settings};
 use tenure_harness::cluster::Cluster;
-use tenure_harness::pipeline::{Output, Pipeline};
-use tenure_harness::servers::{Access, Kafka, SecuredKafka, require};
+use tenure_harness::pipeline::{Output, Pipeline, TIMEOUT};
+use tenure_harness::servers::{Access, Kafka, SecuredKafka, kafka, require};
 
-use super::{metric_reaches, stored};
+use super::{Route, metric_reaches, stored};
 use crate::embedded::{Embed, Running, bills_pipeline, eventually, start};
 
 const TOPIC: &str = "TENURE_DEAD_LETTER_TOPIC";
@@ -105,13 +107,15 @@ fn one_retry_delivers_500_letters_under_their_keys_and_leaves_a_new_one_for_each
     );
     count_reaches(&pipeline, 1);
 
-    for command in ["retry @ --matching unsigned", "discard @ --partition @/0", "undo @ --all"] {
+    for command in ["retry @ --matching unsigned", "discard @ --partition @/0"] {
         let output = pipeline.tenure(&format!("letters {command} -r test"));
         assert!(
             !output.status.success() && printed(&output).contains("--all or --until"),
             "{output:?}"
         );
     }
+    pipeline.operate("pause @ --timeout-ms 60s");
+    assert!(printed(&pipeline.tenure("letters retry @ --all -r test")).contains("paused"));
     pipeline.operate("letters discard @ --all");
     count_reaches(&pipeline, 0);
     assert_eq!(endpoint.delivered().len(), 500);
@@ -137,6 +141,56 @@ fn retention_is_announced_and_a_removed_letter_is_reported_until_the_next_change
 
     pipeline.operate("letters discard @ --all");
     metric_reaches(&pipeline, "removed_letters", 0);
+
+    pipeline.kafka.delete_topic(&letters.topic);
+    pipeline.why_shows("the dead-letter topic was deleted or replaced");
+    metric_reaches(&pipeline, "removed_letters", 1);
+}
+
+#[test]
+fn record_with_the_headers_of_a_letter_is_retried_as_itself_and_a_slow_call_is_named() {
+    async fn echo(hook: Message, _: &mut NoTx, endpoint: Arc<Endpoint>) -> Result<()> {
+        let record = hook.record();
+        let call =
+            (0, format!("{} {} {:?}", record.topic, record.idempotency_key(), record.headers));
+        if endpoint.refused.lock().unwrap().is_empty() {
+            endpoint.refused.lock().unwrap().push(call);
+            return Err(reject("unsigned"));
+        }
+
+        while !endpoint.is_fixed.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        endpoint.delivered.lock().unwrap().push(call);
+        Ok(())
+    }
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let letters = Output::new(pipeline.kafka, 1, &[]);
+
+    let add = |all: OwnedHeaders, key| all.insert(Header { key, value: Some("upstream") });
+    let headers = ["tenure-id", "tenure-topic"].into_iter().fold(OwnedHeaders::new(), add);
+    let producer: BaseProducer = pipeline.kafka.client_config().create().unwrap();
+    kafka::send(
+        &producer,
+        BaseRecord::to(&pipeline.name).payload(b"1".as_slice()).headers(headers),
+    );
+    producer.flush(TIMEOUT).unwrap();
+
+    let endpoint = Arc::<Endpoint>::default();
+    let service = pipeline.service(&[(TOPIC, &letters.topic)]).with_state(Arc::clone(&endpoint));
+    let _running = start(service.on(Topic::raw(&pipeline.name), echo));
+    count_reaches(&pipeline, 1);
+
+    let mut retry =
+        Route::Cluster.command(&pipeline, "retry").args(["--all", "-r", "test"]).spawn().unwrap();
+    pipeline.why_shows("the call for a retried dead letter has run for");
+    assert!(
+        printed(&pipeline.tenure("letters list @")).contains("has been handling a retried letter")
+    );
+
+    endpoint.is_fixed.store(true, Ordering::Relaxed);
+    assert!(retry.wait().unwrap().success());
+    assert_eq!(endpoint.delivered(), *endpoint.refused.lock().unwrap());
 }
 
 #[test]

@@ -45,6 +45,7 @@ impl Counter {
         &mut self,
         topic: &LetterTopic,
         log: &Log,
+        from: &wire::LetterPosition,
         spans: &[Span],
         now_ms: u64,
     ) -> Result<wire::LetterResult, BoxError> {
@@ -73,6 +74,9 @@ impl Counter {
             });
         }
 
+        let passed = position(spans, offsets);
+        let was_replaced = !from.topic_id.is_empty() && from.topic_id != passed.topic_id;
+
         let retention_ms = if count > 0 { self.retention_ms(topic).await? } else { None };
         let stored = wire::StoredLetters {
             count: if is_upper_bound { count } else { count.min(COUNT_MAX) },
@@ -82,11 +86,12 @@ impl Counter {
             expires_in_ms: retention_ms
                 .map(|ms| oldest_ms.saturating_add(ms).saturating_sub(now_ms)),
             removed: spans.iter().map(|span| span.removed_count).sum(),
+            was_replaced,
             ..Default::default()
         };
         Ok(wire::LetterResult {
             stored: Some(stored),
-            passed: Some(position(spans, offsets)),
+            passed: (!was_replaced && !spans.is_empty()).then_some(passed),
             ..Default::default()
         })
     }

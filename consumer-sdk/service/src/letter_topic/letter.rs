@@ -4,16 +4,12 @@ use tenure_sdk::model::{GroupId, NextOffset, Partition, PartitionIndex, TopicId}
 use tenure_sdk::source::Record;
 use tenure_sink_kafka::rdkafka::message::{Header, OwnedHeaders};
 
-/// The headers that a letter adds to those of its record.
-const ADDED: [&str; 7] = [
-    "tenure-id",
-    "tenure-group",
-    "tenure-topic",
-    "tenure-partition",
-    "tenure-offset",
-    "tenure-timestamp",
-    "tenure-reason",
-];
+/// The headers that name the origin of a letter.
+const ORIGIN: [&str; 5] =
+    ["tenure-id", "tenure-topic", "tenure-partition", "tenure-offset", "tenure-timestamp"];
+
+/// `TOPIC/ID/TIMESTAMP` of a record that already had such headers, which its letter keeps.
+const SOURCE: &str = "tenure-source";
 
 pub(crate) struct Letter {
     /// As it was in its own topic.
@@ -30,10 +26,22 @@ impl Letter {
     pub(super) fn parse(stored: Record, group: &GroupId) -> Option<Self> {
         header(&stored, "tenure-group").filter(|name| *name == group.as_str())?;
 
+        let source = header(&stored, SOURCE).and_then(|source| {
+            let (topic, rest) = source.split_once('/')?;
+            let (id, timestamp) = rest.rsplit_once('/')?;
+            Some([topic, id, timestamp])
+        });
+        let keeps_origin = source.is_some();
+        let named = || {
+            ["tenure-topic", "tenure-id", "tenure-timestamp"]
+                .map(|name| header(&stored, name).unwrap_or_default())
+        };
+        let [topic, id, timestamp] = source.unwrap_or_else(named);
+
         // A letter with damaged headers appears as a record of this topic, so that operators still find it.
-        let (partition, offset) = origin(&stored).unwrap_or((stored.partition, stored.offset));
-        let topic = header(&stored, "tenure-topic").and_then(|name| name.parse().ok());
-        let timestamp_ms = header(&stored, "tenure-timestamp").and_then(|ms| ms.parse().ok());
+        let (partition, offset) = parse_id(id).unwrap_or((stored.partition, stored.offset));
+        let topic = topic.parse().ok();
+        let timestamp_ms = timestamp.parse().ok();
 
         let mut letter = Self {
             reason: header(&stored, "tenure-reason").unwrap_or_default().to_owned(),
@@ -47,7 +55,11 @@ impl Letter {
                 ..stored
             },
         };
-        letter.record.headers.retain(|(name, _)| !ADDED.contains(&name.as_str()));
+        let is_added = |name: &str| {
+            ["tenure-group", "tenure-reason", SOURCE].contains(&name)
+                || (!keeps_origin && ORIGIN.contains(&name))
+        };
+        letter.record.headers.retain(|(name, _)| !is_added(name));
         Some(letter)
     }
 }
@@ -57,8 +69,8 @@ fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
     str::from_utf8(value.as_deref()?).ok()
 }
 
-fn origin(letter: &Record) -> Option<(Partition, NextOffset)> {
-    let mut parts = header(letter, "tenure-id")?.split('/');
+fn parse_id(id: &str) -> Option<(Partition, NextOffset)> {
+    let mut parts = id.split('/');
     let topic_id = TopicId::parse(parts.next()?).ok()?;
     let index = PartitionIndex::new(parts.next()?.parse().ok()?)?;
     Some((Partition { topic_id, index }, NextOffset::new(parts.next()?.parse().ok()?).ok()?))
@@ -79,12 +91,17 @@ pub(super) fn headers(record: &Record, group: &GroupId, reason: &str) -> OwnedHe
         .iter()
         .all(|name| record.headers.iter().any(|(key, _)| key == name))
     {
-        added.retain(|(name, _)| matches!(*name, "tenure-group" | "tenure-reason"));
+        let timestamp = record.timestamp_ms.map(|ms| ms.to_string()).unwrap_or_default();
+        added.retain(|(name, _)| !ORIGIN.contains(name));
+        added.push((
+            SOURCE,
+            Some(format!("{}/{}/{timestamp}", record.topic, record.idempotency_key())),
+        ));
     }
 
     let mut headers = OwnedHeaders::new();
     for (key, value) in &record.headers {
-        if added.iter().all(|(name, _)| name != key) {
+        if key != SOURCE && added.iter().all(|(name, _)| name != key) {
             headers = headers.insert(Header { key, value: value.as_deref() });
         }
     }

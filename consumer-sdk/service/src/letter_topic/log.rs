@@ -45,13 +45,14 @@ pub(crate) struct Reader<'a> {
 
 impl Log {
     /// Describes each partition, given the group's `position`. That of another topic ID counts for nothing.
+    ///
+    /// A topic that does not exist has no partitions.
     pub(crate) async fn survey(
         &self,
         position: &wire::LetterPosition,
     ) -> Result<Vec<Span>, BoxError> {
         let found = self.source.topics(std::slice::from_ref(&self.topic)).await?.pop();
-        let found =
-            found.ok_or_else(|| format!("the dead-letter topic {} does not exist", self.topic))?;
+        let Some(found) = found else { return Ok(Vec::new()) };
         let offsets = if position.topic_id == found.topic_id.to_string() {
             &position.offsets[..]
         } else {

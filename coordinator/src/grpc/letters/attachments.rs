@@ -19,6 +19,8 @@ const JOBS_MAX: usize = 8;
 pub(in crate::grpc) struct Attachments {
     /// The newest count of each group, and when it arrived.
     counts: Mutex<BTreeMap<GroupId, (v1::StoredLetters, Tick)>>,
+    /// When the running batch of each group's retry in a topic has begun.
+    retries: Mutex<BTreeMap<GroupId, (MemberId, Tick)>>,
     members: Mutex<BTreeMap<GroupId, BTreeMap<MemberId, Attachment>>>,
 }
 
@@ -46,8 +48,11 @@ impl Attachments {
             if age < COUNT_AGE_MAX {
                 let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
                 let expires_in_ms = stored.expires_in_ms.map(|ms| ms.saturating_sub(age_ms));
-                recent
-                    .insert(group.clone(), v1::StoredLetters { age_ms, expires_in_ms, ..*stored });
+                let retry_ms = self.retry_ms(group, now);
+                recent.insert(
+                    group.clone(),
+                    v1::StoredLetters { age_ms, expires_in_ms, retry_ms, ..*stored },
+                );
             }
         }
         recent
@@ -56,6 +61,9 @@ impl Attachments {
     /// Forgets what the state no longer has.
     pub(in crate::grpc) fn prune(&self, state: &State, is_leader: bool) {
         self.counts.lock().retain(|group, _| is_leader && state.groups.contains_key(group));
+        self.retries
+            .lock()
+            .retain(|group, (member, _)| is_leader && state.member(group, member).is_ok());
         self.members.lock().retain(|group, members| {
             members.retain(|_, attached| attached.is_usable(state, group));
             !members.is_empty()
@@ -64,6 +72,20 @@ impl Attachments {
 
     pub(super) fn set_count(&self, group: &GroupId, stored: v1::StoredLetters, now: Tick) {
         self.counts.lock().insert(group.clone(), (stored, now));
+    }
+
+    /// Notes when `member` has begun a batch of a retry, or with `None` that it has none.
+    pub(super) fn set_retry(&self, group: &GroupId, member: &MemberId, since: Option<Tick>) {
+        let mut retries = self.retries.lock();
+        match since {
+            Some(since) => drop(retries.insert(group.clone(), (member.clone(), since))),
+            None => retries.retain(|id, (known, _)| id != group || known != member),
+        }
+    }
+
+    pub(super) fn retry_ms(&self, group: &GroupId, now: Tick) -> u64 {
+        let running = self.retries.lock().get(group).map(|(_, since)| now.since(*since));
+        running.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
     }
 
     /// Replaces an earlier stream of the member, which then ends.

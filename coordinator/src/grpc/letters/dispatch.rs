@@ -4,12 +4,15 @@ use std::time::Duration;
 
 use tenure_core::State;
 use tenure_core::command::LetterChange;
+use tenure_core::intent::IntentId;
+use tenure_model::letters::SLOW_RETRY_MS;
 use tenure_model::{ErrorCode, GroupId, Home};
 use tenure_proto::v1;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::attachments::{Attachment, Job};
+use super::stream::calls_handlers;
 use crate::error::CallError;
 use crate::grpc::Services;
 
@@ -29,8 +32,16 @@ impl Services {
         task: v1::LetterTask,
     ) -> Result<v1::LetterResult, CallError> {
         let Attachment { member, jobs, has_topic, .. } = attached;
-        let calls_handlers =
-            *has_topic && task.batch.as_ref().is_some_and(|batch| !batch.dry_run && !batch.discard);
+        let calls_handlers = *has_topic && calls_handlers(&task);
+
+        let retry_ms = self.0.attachments.retry_ms(group, self.0.clock.now());
+        if retry_ms >= SLOW_RETRY_MS {
+            let message = format!(
+                "a member has been handling a retried letter for {} s: see `tenure why {group}`",
+                retry_ms / 1000
+            );
+            return Err(CallError::new(ErrorCode::Unsupported, message));
+        }
 
         let (result, mut response) = oneshot::channel();
         if jobs.try_send(Job { task, result }).is_err() {
@@ -103,11 +114,17 @@ impl Services {
 fn check_group(state: &State, id: &GroupId, change: Option<LetterChange>) -> Result<(), CallError> {
     let group = state.group(id)?;
     let is_in_sink = group.settings.home == Home::Sink;
+    let is_pause = |intent: &IntentId| matches!(intent, IntentId::Pause(_));
 
     let problem = if group.members.is_empty() {
         format!("{id} has no members: start its service")
     } else if change.is_some() && group.is_fenced() {
         "the members of a fenced group must not write: unfence it".to_owned()
+    } else if change == Some(LetterChange::Retry)
+        && !is_in_sink
+        && group.intents.keys().any(is_pause)
+    {
+        "letters in a topic are not retried while any partition is paused: resume it".to_owned()
     } else if change.is_some() && !is_in_sink && !state.keeps_letter_positions() {
         "a change of letters in a topic needs feature level 8: finish the upgrade of the cluster"
             .to_owned()

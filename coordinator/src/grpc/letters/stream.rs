@@ -99,7 +99,10 @@ impl Stream {
         });
         task.position = self.has_topic.then(|| from.as_ref().map(to_wire).unwrap_or_default());
 
+        let shared = &self.services.0;
+        let since = (self.has_topic && calls_handlers(&task)).then(|| shared.clock.now());
         self.tasks.try_send(Ok(task)).ok()?;
+        shared.attachments.set_retry(&self.group, &self.member, since);
         Some(Running { caller, from })
     }
 }
@@ -119,6 +122,7 @@ impl Services {
         Running { caller, from }: Running,
         mut result: v1::LetterResult,
     ) {
+        self.0.attachments.set_retry(group, member, None);
         self.note_letter_count(group, result.stored);
 
         let moved = match result.passed.take() {
@@ -155,6 +159,11 @@ impl Services {
         let verdict = self.0.proposer.propose(command).await?;
         verdict.result().map(drop).map_err(|rejection| self.refusal(group, rejection))
     }
+}
+
+/// Whether a member with a topic passes letters to its handlers for `task`.
+pub(super) fn calls_handlers(task: &v1::LetterTask) -> bool {
+    task.batch.as_ref().is_some_and(|batch| !batch.dry_run && !batch.discard)
 }
 
 fn to_wire(position: &LetterPosition) -> v1::LetterPosition {

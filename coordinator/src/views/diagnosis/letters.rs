@@ -1,6 +1,7 @@
 //! The dead letters that a group keeps in its database or in a topic, and their retries.
 
 use tenure_core::state::PartitionState;
+use tenure_model::letters::SLOW_RETRY_MS;
 use tenure_model::{Home, Partition};
 use tenure_proto::v1;
 
@@ -71,9 +72,13 @@ impl Known<'_> {
         };
 
         let place = if stored.in_topic { "Kafka" } else { "the database" };
-        let expiry = stored.expires_in_ms.map(|ms| {
-            let minutes = ms / 60_000;
-            format!("; retention may remove the oldest in {} h {} min", minutes / 60, minutes % 60)
+        let expiry = stored.expires_in_ms.map(|ms| match ms / 60_000 {
+            0 => format!("; retention may remove the oldest in {}", seconds(ms)),
+            minutes => format!(
+                "; retention may remove the oldest in {} h {} min",
+                minutes / 60,
+                minutes % 60
+            ),
         });
         Some(Diagnosis::new(
             Problem::LettersStored,
@@ -90,17 +95,35 @@ impl Known<'_> {
         ))
     }
 
+    pub(super) fn of_slow_letter(&self) -> Option<Diagnosis> {
+        let stored = self.stored_letters().filter(|stored| stored.retry_ms >= SLOW_RETRY_MS)?;
+        let discard = self.command("letters discard", None, " --until TIME --reason TEXT");
+        Some(Diagnosis::new(
+            Problem::LetterSlow,
+            format!(
+                "the call for a retried dead letter has run for {}, and may hold up its member's partitions",
+                seconds(stored.retry_ms)
+            ),
+            format!(
+                "wait for the call's deadline, which makes a new letter of it; or restart that member, and pass the oldest letters with {discard}"
+            ),
+        ))
+    }
+
     pub(super) fn of_removed_letters(&self) -> Option<Diagnosis> {
-        let stored = self.stored_letters().filter(|stored| stored.removed > 0)?;
+        let stored =
+            self.stored_letters().filter(|stored| stored.removed > 0 || stored.was_replaced)?;
+        let cause = match stored.was_replaced {
+            true => "the dead-letter topic was deleted or replaced, with any letters that were open in it".to_owned(),
+            false => format!("Kafka has removed dead letters that were neither retried nor discarded, at most {}", stored.removed),
+        };
+
         let retry = self.command("letters retry", None, " --all --reason TEXT");
         Some(Diagnosis::new(
             Problem::LettersRemoved,
+            cause,
             format!(
-                "Kafka has removed dead letters that were neither retried nor discarded, at most {}",
-                stored.removed
-            ),
-            format!(
-                "raise the retention of their topic; the members' logs name each letter's record; {}{retry}, or a discard, ends this report",
+                "find their records in the members' logs, and check the topic's retention; {}{retry}, or a discard, ends this report",
                 read_advice(stored)
             ),
         ))

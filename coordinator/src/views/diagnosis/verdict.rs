@@ -43,7 +43,7 @@ impl Known<'_> {
         all.extend(self.of_awaited_topics());
         all.extend(self.of_topic_limit());
         all.extend(self.of_unprotected_types());
-        all.extend(self.of_removed_letters());
+        all.extend(self.of_slow_letter().or_else(|| self.of_removed_letters()));
         all.extend(self.of_retried_letters().or_else(|| self.of_stored_letters()));
         self.with_unfenced_writes(all.into_iter().min())
     }

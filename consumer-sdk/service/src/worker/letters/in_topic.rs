@@ -37,7 +37,7 @@ const BATCH_TIME: Duration = Duration::from_secs(2);
 const READ_AHEAD_BYTES: usize = 8 * 1024 * 1024;
 
 const ONLY_OLDEST: &str = "the group has one position among its letters in a topic, so a retry or a discard takes \
-    the oldest ones, and cannot be undone: select them with --all or --until";
+    the oldest ones: select them with --all or --until";
 
 /// Returns when Kafka has the letters among `changes`. Only then may the offset pass their records.
 ///
@@ -118,6 +118,13 @@ impl<X: Transaction> LettersInTopic<X> {
         }
 
         let spans = log.survey(position).await?;
+        if is_request && spans.is_empty() {
+            return Ok(failure(
+                ErrorCode::Unsupported,
+                &format!("the dead-letter topic {} does not exist: create it", log.topic),
+            ));
+        }
+
         match (task.list, task.batch) {
             (Some(request), _) => in_time(self.list(log, &spans, request, now_ms)).await,
             (None, Some(batch)) if batch.dry_run => in_time(self.change(log, &spans, &batch)).await,
@@ -126,7 +133,8 @@ impl<X: Transaction> LettersInTopic<X> {
             }
             (None, Some(_)) => Err("the request has expired".into()),
             (None, None) => {
-                in_time(self.counter.lock().await.count(&self.topic, log, &spans, now_ms)).await
+                in_time(self.counter.lock().await.count(&self.topic, log, position, &spans, now_ms))
+                    .await
             }
         }
     }
@@ -222,6 +230,7 @@ impl<X: Transaction> LettersInTopic<X> {
             && let Some(reason) = Box::pin(self.worker.retry_letter(record)).await
         {
             self.topic.send(&[(record, &reason)]).await?;
+            tracing::warn!(topic = %record.topic, id = record.idempotency_key(), reason, "a retried dead letter has become a new one");
             result.rejected += 1;
         }
 
@@ -268,6 +277,9 @@ impl<X: Transaction> LetterStore for LettersInTopic<X> {
                     "the coordinator keeps no position among letters in a topic: upgrade it to 0.1.8 or later"
                 }
                 Some(_) if self.disclosure.withholds(&task) => REASONS_WITHHELD,
+                Some(_) if task.batch.as_ref().is_some_and(selects_deferred) => {
+                    "a service without a database defers no record, and its retry cannot be undone"
+                }
                 Some(_) if task.batch.as_ref().is_some_and(|batch| !selects_oldest(batch)) => {
                     ONLY_OLDEST
                 }
@@ -276,6 +288,10 @@ impl<X: Transaction> LetterStore for LettersInTopic<X> {
             Ok(failure(ErrorCode::Unsupported, refusal))
         })
     }
+}
+
+fn selects_deferred(batch: &wire::LetterBatch) -> bool {
+    batch.selection.as_ref().is_some_and(|selection| selection.deferred)
 }
 
 fn selects_oldest(batch: &wire::LetterBatch) -> bool {

@@ -11,6 +11,7 @@ use crate::home::{Holder, Home, Transaction, placeholder};
 use crate::route::Entry;
 use crate::route::delivery::{Delivery, Origin};
 use crate::route::rejection::Fate;
+use crate::settings::CALL_DEADLINE;
 use crate::turns::{Turn, TurnKind};
 use crate::worker::{Worker, watchdog};
 
@@ -25,6 +26,7 @@ impl<X: Transaction> Worker<X> {
         };
         let record = Delivery::new(record.clone(), &Arc::new(grant), Origin::Letter, u32::MAX);
 
+        tracing::debug!(topic = %record.topic, id = record.idempotency_key(), "retrying a dead letter");
         let error = self.handle_letter(&record).await.err()?;
         match Fate::of(&error, &self.home, &record) {
             Some(Fate::Skipped) => None,
@@ -40,7 +42,10 @@ impl<X: Transaction> Worker<X> {
         let entry = Entry::prepare(&*route, record).await?;
 
         let grant = &**record.grant();
-        let work = self.work(grant, &route, vec![entry], Vec::new(), &mut turn);
+        let mut work = self.work(grant, &route, vec![entry], Vec::new(), &mut turn);
+
+        // No operator could skip a letter that hangs, and it holds the turn of the topics.
+        work.deadline.get_or_insert(CALL_DEADLINE);
         let watched = watchdog::Watched::of(&work);
         let marker = Marker {
             offset: record.offset,

@@ -88,8 +88,14 @@ pub(super) fn each_key_has_its_effects_once_and_in_order_under_all_faults() {
 pub(super) fn failover_that_loses_commits_loses_no_record() {
     simulate(async |seed| {
         // With few keys, a call soon follows a lost one of its key. With many, a checkpoint comes first.
-        for key_count in [5, 1000] {
-            let kinds = move |_, offset| Kind::Slow(millis(draw((seed, offset), 60)));
+        // Between the records of keys that are down, a marker merges with no other.
+        for (key_count, has_gaps) in [(5, false), (1000, false), (60, true)] {
+            let kinds =
+                move |_, offset| match has_gaps && offset < 60 && [0, 2, 5].contains(&(offset % 6))
+                {
+                    true => Kind::Paused(Duration::from_secs(15)),
+                    false => Kind::Slow(millis(draw((seed, offset), 60))),
+                };
             let world = open(seed, 1, 0.0, keyed(stream("a", 1, 10, 20), key_count, kinds));
             for round in 0..20 {
                 pass(1).await;

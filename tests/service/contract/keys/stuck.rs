@@ -63,6 +63,10 @@ pub(super) fn no_successor_repeats_what_has_finished_beyond_a_stuck_key(driver: 
 pub(super) fn deployment_without_a_database_repeats_no_finished_record(driver: Driver) {
     let Some((pipeline, old)) = start_stuck(driver, Outcome::Row) else { return };
 
+    // This record finishes between two that wait.
+    pipeline.submit_together(&[KEY, "alone", KEY].map(|key| (0, entry(key))));
+    pipeline.db.reaches(ROWS, "14");
+
     let new = deploy(driver, &pipeline, old, &[PARALLEL_KEYS, PATIENT]);
     handle_backlog(&pipeline, 0);
     assert_eq!(pipeline.cluster.group(&pipeline.name).partitions[0].committed, Some(1));
@@ -70,7 +74,7 @@ pub(super) fn deployment_without_a_database_repeats_no_finished_record(driver: D
     pipeline.db.sql(REPAIR);
     audit(&pipeline);
     new.stop();
-    assert_eq!(row_count(&pipeline), 27);
+    assert_eq!(row_count(&pipeline), 30);
 }
 
 pub(super) fn skip_keeps_what_has_finished_beyond_its_record(driver: Driver) {

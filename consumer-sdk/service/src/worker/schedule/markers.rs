@@ -9,8 +9,11 @@ use tenure_sdk::model::NextOffset;
 use super::window::Key;
 
 pub(super) struct Markers {
-    /// The start and the end of each row whose commit is known.
+    /// The start and the end of each row that the last checkpoint has left.
     rows: BTreeSet<(u64, u64)>,
+    /// The records whose calls have committed since it began. The next one replaces the marker of each, even by an equal
+    /// range: only that finds a marker which a failover has lost, and without a database no call stores one.
+    called: Vec<u64>,
     /// That of the last checkpoint whose commit is known.
     pub(super) sequence: u64,
     /// The last marker of each key: since the last checkpoint began, and before that until it has committed.
@@ -27,6 +30,7 @@ impl Markers {
         let end = stored.rows.iter().map(|row| row.end).max();
         Self {
             rows: stored.rows.iter().map(|row| (row.start, row.end)).collect(),
+            called: Vec::new(),
             sequence: stored.sequence,
             recent: Default::default(),
             inherited: end.zip(stored.leader_epoch),
@@ -77,13 +81,18 @@ impl Markers {
 
     /// A call has committed with its marker.
     pub(super) fn note_call(&mut self, offset: NextOffset, key: Option<Key>) {
-        self.rows.insert((offset.get(), offset.get() + 1));
+        self.called.push(offset.get());
         self.recent[0].extend(key.map(|key| (key, offset.get())));
     }
 
-    /// Whether the rows differ from `finished`.
+    /// Whether a checkpoint of `finished` would change anything.
     pub(super) fn differ_from(&self, finished: &Finished) -> bool {
-        !self.rows.iter().copied().eq(finished.ranges().map(|range| (range.start, range.end)))
+        !self.called.is_empty()
+            || !self
+                .rows
+                .iter()
+                .copied()
+                .eq(finished.ranges().map(|range| (range.start, range.end)))
     }
 
     /// Begins the checkpoint that stores `next` and `finished`, whose newest record that has been read has `leader_epoch`.
@@ -99,10 +108,11 @@ impl Markers {
 
         let wanted = BTreeSet::from_iter(finished.ranges().map(|range| (range.start, range.end)));
         let range = |(start, end): &(u64, u64)| -> Range<u64> { *start..*end };
+        let called = std::mem::take(&mut self.called).into_iter().map(|offset| offset..offset + 1);
         Checkpoint {
             next,
             finished,
-            removed: self.rows.difference(&wanted).map(range).collect(),
+            removed: self.rows.difference(&wanted).map(range).chain(called).collect(),
             added: wanted.difference(&self.rows).map(range).collect(),
         }
     }
@@ -132,15 +142,31 @@ mod tests {
         let mut markers = Markers::new(StoredMarkers::default());
         [3, 4, 7].into_iter().for_each(|at| markers.note_call(offset(at), Some(at)));
 
-        let checkpoint = markers.begin_checkpoint(offset(2), markers.finished(), Some(1));
+        let mut finished = Finished::default();
+        [3..5, 7..8].into_iter().for_each(|range| finished.insert(range));
+
+        let checkpoint = markers.begin_checkpoint(offset(2), finished, Some(1));
         markers.note_call(offset(5), Some(5));
-        assert_eq!(checkpoint.removed, [3..4, 4..5]);
-        assert_eq!(checkpoint.added, Vec::from_iter(Some(3..5)));
+        assert_eq!(checkpoint.removed, [3..4, 4..5, 7..8]);
+        assert_eq!(checkpoint.added, [3..5, 7..8]);
         assert_eq!([4, 5].map(|key| markers.previous(Some(key))), [Some(4), Some(5)]);
 
         markers.end_checkpoint(&checkpoint, 9);
-        assert_eq!(Vec::from_iter(markers.rows.clone()), [(3, 5), (5, 6), (7, 8)]);
+        assert_eq!(Vec::from_iter(markers.rows.clone()), [(3, 5), (7, 8)]);
         assert_eq!([4, 5].map(|key| markers.previous(Some(key))), [None, Some(5)]);
+    }
+
+    #[test]
+    fn call_between_two_unfinished_records_needs_a_checkpoint() {
+        let mut markers = Markers::new(StoredMarkers::default());
+        let mut finished = Finished::default();
+        finished.insert(1..2);
+        markers.note_call(offset(1), None);
+        assert!(markers.differ_from(&finished));
+
+        let checkpoint = markers.begin_checkpoint(offset(0), finished.clone(), None);
+        markers.end_checkpoint(&checkpoint, 1);
+        assert!(!markers.differ_from(&finished));
     }
 
     #[test]

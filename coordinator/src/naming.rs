@@ -17,6 +17,12 @@ pub(crate) fn partition_name(state: &State, group: &GroupId, partition: Partitio
     }
 }
 
+/// The start of a member ID that an SDK has generated; `None` for a chosen name.
+pub(crate) fn short_id(member: &MemberId) -> Option<&str> {
+    let digits = member.as_str().strip_prefix("m-")?.get(..16)?;
+    digits.bytes().all(|digit| digit.is_ascii_hexdigit()).then(|| &member.as_str()[..6])
+}
+
 /// `text` with the names of the group's topics in place of their ids, wherever a partition is named.
 pub(crate) fn with_topic_names(state: &State, group: &GroupId, text: &str) -> String {
     let Some(group) = state.groups.get(group) else { return text.to_owned() };

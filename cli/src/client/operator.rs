@@ -1,6 +1,7 @@
 //! What all operator requests share: the audit context and the summary of the response.
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use serde_json::{Value, json};
 use tenure_model::limits::OPERATION_MOVES_MAX;
 use tenure_proto::v1;
@@ -21,6 +22,9 @@ pub(crate) struct OperatorArgs {
     /// Show the effect without changing anything.
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Token that a dry run printed. The change is refused if its effect would now differ.
+    #[arg(long, value_name = "TOKEN", conflicts_with = "dry_run", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) confirm: Option<String>,
     /// Idempotency key: a request that is repeated with the same ID is applied once. Default: random.
     #[arg(long)]
     pub(crate) request_id: Option<String>,
@@ -40,6 +44,14 @@ pub(crate) fn context(args: &OperatorArgs) -> v1::OperatorContext {
         reason: args.reason.clone(),
         actor: actor(args.actor.as_ref()),
         dry_run: args.dry_run,
+        confirm: args.confirm.clone().unwrap_or_default(),
+    }
+}
+
+/// Prints how to apply a dry run, if it has returned a token.
+pub(crate) fn print_confirm(token: &str) {
+    if !token.is_empty() {
+        line(format_args!("to apply only this, replace --dry-run with --confirm {}", shown(token)));
     }
 }
 
@@ -92,6 +104,7 @@ impl Outcome {
         let mut json = self.json.clone();
         json["request_id"] = json!(response.request_id);
         json["dry_run"] = json!(args.dry_run);
+        json["confirm"] = json!(response.confirm);
         json["group_epoch"] = json!(response.group_epoch);
         json["index"] = json!(response.index);
         json["yields"] = json!(response.yields);
@@ -108,6 +121,7 @@ impl Outcome {
                 print_evenness(before, after);
             }
             print_moves(&response.moves, cluster.wide);
+            print_confirm(&response.confirm);
         });
     }
 

@@ -11,7 +11,7 @@ use tenure_proto::v1;
 use tokio::time::Instant;
 
 use crate::client::home::may_have_rows;
-use crate::client::operator::{OperatorArgs, context};
+use crate::client::operator::{OperatorArgs, context, print_confirm};
 use crate::client::{Cluster, Operator};
 use crate::error::Failure;
 use crate::render::reset::{Effect, Move, reset_state, target_text};
@@ -146,6 +146,8 @@ impl Reset<'_> {
             };
             sum.moves.extend(response.moves);
             sum.index = response.index;
+            // A token covers one request.
+            sum.confirm.clear();
         }
         Ok(sum)
     }
@@ -207,6 +209,7 @@ impl Reset<'_> {
         json!({
             "request_id": response.request_id,
             "dry_run": self.operator.dry_run,
+            "confirm": response.confirm,
             "index": response.index,
             "target": self.common_target().map(target_text),
             "records": effect.json(),
@@ -295,6 +298,9 @@ impl Reset<'_> {
             table.print_excerpt(self.cluster.wide);
 
             line(&effect);
+            if !self.is_skip() {
+                line("while the group runs, these counts change until the owners apply the reset");
+            }
             if self.is_skip() && is_passed {
                 line("no record would be skipped: the partition has passed that offset");
             } else if self.is_skip() {
@@ -308,6 +314,7 @@ impl Reset<'_> {
             if planned.iter().any(|one| one.to.is_some() && one.offset.is_none()) {
                 line("next: add --kafka BROKERS to look up the target offsets");
             }
+            print_confirm(&response.confirm);
         });
     }
 

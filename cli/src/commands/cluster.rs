@@ -127,6 +127,7 @@ async fn settings(cluster: &Cluster, args: &SettingsArgs) -> Result<(), Failure>
                 reason: args.reason.clone().unwrap_or_default(),
                 actor: actor(args.actor.as_ref()),
                 dry_run: args.dry_run,
+                confirm: String::new(),
             }),
             changes: args.changes.iter().map(to_wire).collect(),
         };

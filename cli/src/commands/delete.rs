@@ -5,7 +5,7 @@ use serde_json::json;
 use tenure_model::{ErrorCode, GroupId, TopicName};
 use tenure_proto::v1;
 
-use crate::client::operator::{OperatorArgs, context};
+use crate::client::operator::{OperatorArgs, context, print_confirm};
 use crate::client::{Cluster, Operator};
 use crate::error::Failure;
 use crate::render::tables::home;
@@ -153,6 +153,7 @@ fn report(cluster: &Cluster, args: &OperatorArgs, what: &str, response: &v1::Del
     let json = json!({
         "request_id": response.request_id,
         "dry_run": args.dry_run,
+        "confirm": response.confirm,
         "index": response.index,
         "deleted": deleted.map(|deleted| json!({
             "partitions": deleted.partitions,
@@ -187,5 +188,6 @@ fn report(cluster: &Cluster, args: &OperatorArgs, what: &str, response: &v1::Del
                 sinks.join(", ")
             ));
         }
+        print_confirm(&response.confirm);
     });
 }

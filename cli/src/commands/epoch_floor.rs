@@ -12,6 +12,7 @@ use crate::render::line;
 /// Raise future epochs above those that the sinks saw from a previous cluster.
 #[derive(Debug, Args)]
 #[command(
+    mut_arg("confirm", |arg| arg.hide(true)),
     after_help = "Examples:\n  tenure raise-epoch-floor 3680256000041867 -r 'cluster recreated'"
 )]
 pub(crate) struct FloorArgs {

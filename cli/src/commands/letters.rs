@@ -26,8 +26,8 @@ use crate::render::{Output, shown};
 #[command(after_help = "\
 A running member does the work, which needs the operator role. \
 With a PostgreSQL URL in --database or --database-file, these commands connect to the database instead. \
-They also use DATABASE_URL, unless the cluster shows that it is not the group's database, or --coordinators, --context or \
---request-id is given.")]
+They also use DATABASE_URL, unless the cluster shows that it is not the group's database, or --coordinators, --context, \
+--confirm or --request-id is given.")]
 pub(crate) enum LettersCommand {
     /// List dead letters by topic, partition and offset.
     #[command(after_help = "\
@@ -159,6 +159,9 @@ pub(crate) struct ChangeArgs {
     /// Show the effect without changing anything.
     #[arg(long)]
     dry_run: bool,
+    /// Token that a dry run printed. The change is refused if its effect would now differ.
+    #[arg(long, value_name = "TOKEN", conflicts_with = "dry_run", value_parser = non_empty)]
+    confirm: Option<String>,
     /// Operator name to record with the change. Default: the login name.
     #[arg(long, env = "TENURE_ACTOR")]
     actor: Option<String>,
@@ -182,7 +185,7 @@ pub(crate) async fn run(command: &LettersCommand) -> Result<(), Failure> {
         LettersCommand::Retry(args)
         | LettersCommand::Undo(args)
         | LettersCommand::Discard(args) => {
-            (&args.target, args.selection.id.as_slice(), args.request_id.is_some())
+            (&args.target, args.selection.id.as_slice(), args.needs_cluster())
         }
     };
     if let Some(id) = ids.iter().find(|id| !is_id(id)) {
@@ -275,9 +278,9 @@ async fn change(route: &Route, args: &ChangeArgs, change: Change) -> Result<(), 
     let mut selection = args.selection.to_wire();
     selection.deferred |= change == Change::Undo;
     let result = match &route.backend {
-        Backend::Database(_) if args.request_id.is_some() => {
+        Backend::Database(_) if args.needs_cluster() => {
             return Err(Failure::usage(
-                "--request-id does not apply to a connection to the database",
+                "--request-id does not apply to a connection to the database, nor does --confirm",
             )
             .next("name the cluster instead, with --coordinators or --context"));
         }
@@ -317,6 +320,10 @@ impl Selection {
 }
 
 impl ChangeArgs {
+    const fn needs_cluster(&self) -> bool {
+        self.request_id.is_some() || self.confirm.is_some()
+    }
+
     fn noun(&self, change: Change) -> &'static str {
         if change == Change::Undo { "record" } else { self.selection.noun() }
     }

@@ -25,7 +25,7 @@ use crate::sinks::stored::DatabaseArgs;
 
 /// Reprocess the records handled by selected members, such as a bad release.
 #[derive(Debug, Args)]
-#[command(after_help = "\
+#[command(mut_arg("confirm", |arg| arg.hide(true)), after_help = "\
 Each partition returns to the first such record. Later records that other members handled are reprocessed too; \
 --dry-run counts them. `tenure offsets undo` reverts a replay.
 

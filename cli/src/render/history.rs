@@ -136,6 +136,8 @@ pub(crate) fn named_grants_table<'a>(
         Table::new(&headings[first..]).fit(wide, &["FROM REVISION", "TO REVISION", "LABELS"]);
     for (name, grant) in grants {
         let end = grant.end.as_ref();
+        let resumed = grant.resumed.as_ref().map(|by| format!("after {}", operated_text(by)));
+        let causes = Vec::from_iter(resumed.into_iter().chain(end.and_then(end_text)));
         let cells = [
             optional(name),
             grant.member.clone(),
@@ -146,7 +148,7 @@ pub(crate) fn named_grants_table<'a>(
             optional(end.map(|end| end.revision)),
             records(grant),
             grant.labels.as_ref().map_or_else(|| "?".to_owned(), |known| or_dash(labels(known))),
-            optional(end.and_then(end_text)),
+            or_dash(causes.join("; ")),
         ];
         table.row(cells[first..].to_vec());
     }
@@ -167,7 +169,7 @@ fn records(grant: &v1::GrantRecord) -> String {
 fn end_text(end: &v1::GrantEnd) -> Option<String> {
     let cause = cause(end.cause())?;
     Some(match (&end.operated, &end.finding) {
-        (Some(by), _) => format!("{cause}: {} by {}: {}", by.action, by.actor, by.reason),
+        (Some(by), _) => format!("{cause}: {}", operated_text(by)),
         (None, Some(finding)) => {
             let is_trial = matches!(
                 finding.kind(),
@@ -177,6 +179,10 @@ fn end_text(end: &v1::GrantEnd) -> Option<String> {
         }
         (None, None) => cause,
     })
+}
+
+fn operated_text(by: &v1::Operated) -> String {
+    format!("{} by {}: {}", by.action, by.actor, by.reason)
 }
 
 pub(crate) fn grant_json(grant: &v1::GrantRecord) -> Value {
@@ -189,6 +195,7 @@ pub(crate) fn grant_json(grant: &v1::GrantRecord) -> Value {
         "first_offset": grant.first_offset,
         "next_offset": grant.next_offset,
         "labels": grant.labels.as_ref().map(labels_json),
+        "resumed": grant.resumed.as_ref().map(operated_json),
         "end": grant.end.as_ref().map(|end| json!({
             "revision": end.revision,
             "time_unix_ms": end.time_unix_ms,

@@ -120,7 +120,11 @@ impl fmt::Display for Effect {
             f.write_str("the number of skipped or reprocessed records is unknown")?;
         } else {
             let skipped = count(self.skipped, "record");
-            write!(f, "the reset skips {skipped} and reprocesses {}", self.reprocessed)?;
+            write!(
+                f,
+                "the reset skips {skipped} and reprocesses {}, counted by offsets",
+                self.reprocessed
+            )?;
             if self.unknown > 0 {
                 write!(f, "; unknown for {}", count(self.unknown, "partition"))?;
             }

@@ -2,6 +2,7 @@
 
 mod cluster;
 pub(crate) mod compression;
+mod confirm;
 pub(crate) mod descriptors;
 mod entrance;
 mod facts;
@@ -42,7 +43,7 @@ use tenure_proto::v1::monitoring_server::MonitoringServer;
 use tenure_proto::v1::offsets_server::OffsetsServer;
 use tenure_proto::v1::operator_server::OperatorServer;
 use tenure_proto::v1::ownership_server::OwnershipServer;
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::{OnceCell, RwLock, watch};
 use tonic::service::Routes;
 
 use crate::access::GuardLayer;
@@ -92,6 +93,8 @@ struct Shared {
     metrics: Arc<Metrics>,
     refused_joins: RefusedJoins,
     attachments: Attachments,
+    /// Written by a confirmation from its check to its entry, and read by the other commands of operators.
+    confirming: RwLock<()>,
     last_backup: LastBackup,
     /// Set once the cluster was seen to be bootstrapped, and at a feature level that is served.
     serving: OnceCell<()>,
@@ -130,6 +133,7 @@ impl Services {
             metrics: Arc::new(Metrics::new()),
             refused_joins: RefusedJoins::default(),
             attachments: Attachments::default(),
+            confirming: RwLock::default(),
             serving: OnceCell::new(),
         }))
     }

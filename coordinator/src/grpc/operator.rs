@@ -21,6 +21,7 @@ use tenure_proto::v1;
 use tonic::{Request, Response, Status};
 
 use super::cluster::settings_to_wire;
+use super::confirm::Mode;
 use super::{Services, validate};
 use crate::access::Call;
 use crate::error::{CallError, unexpected};
@@ -42,7 +43,7 @@ type Answer = Result<Response<v1::OperatorResponse>, Status>;
 impl v1::operator_server::Operator for Services {
     async fn r#move(&self, request: Request<v1::MoveRequest>) -> Answer {
         let mut wire = request.get_ref().clone();
-        let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        let (operator, mode) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
         self.resolve_topics(&wire.group, wire.partition.as_mut_slice()).await?;
         let wish = MovePartition {
             operator,
@@ -52,27 +53,25 @@ impl v1::operator_server::Operator for Services {
             lasts_ms: (wire.lasts_ms != 0).then_some(wire.lasts_ms),
         };
         let group = wish.group.clone();
-        Ok(self
-            .operate_on(Call::of(&request)?, &group, Command::MovePartition(wish), dry_run)
-            .await?)
+        Ok(self.operate_on(Call::of(&request)?, &group, Command::MovePartition(wish), mode).await?)
     }
 
     async fn rebalance(&self, request: Request<v1::RebalanceRequest>) -> Answer {
         let wire = request.get_ref();
-        let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        let (operator, mode) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
         let group: GroupId = name("group", &wire.group)?;
         let limits = Limits {
             lift_pins: wire.lift_pins,
             moves_max: (wire.moves_max != 0).then_some(wire.moves_max as usize),
         };
         for _ in 1..REBALANCE_ATTEMPTS {
-            let outcome = self.rebalance_once(&group, limits, operator.clone(), dry_run).await;
+            let outcome = self.rebalance_once(&group, limits, operator.clone(), mode).await;
             match outcome {
                 Err(refusal) if refusal.code == ErrorCode::StaleTarget => {}
                 outcome => return Ok(outcome?),
             }
         }
-        Ok(self.rebalance_once(&group, limits, operator, dry_run).await?)
+        Ok(self.rebalance_once(&group, limits, operator, mode).await?)
     }
 
     async fn accept_release(&self, request: Request<v1::RolloutRequest>) -> Answer {
@@ -89,7 +88,7 @@ impl v1::operator_server::Operator for Services {
 
     async fn change_intent(&self, request: Request<v1::ChangeIntentRequest>) -> Answer {
         let mut wire = request.get_ref().clone();
-        let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        let (operator, mode) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
         self.resolve_topics(&wire.group, wire.partition.as_mut_slice()).await?;
         let change = ChangeIntent {
             operator,
@@ -113,12 +112,12 @@ impl v1::operator_server::Operator for Services {
         } else {
             Command::ChangeIntent(change)
         };
-        Ok(self.operate_on(Call::of(&request)?, &group, command, dry_run).await?)
+        Ok(self.operate_on(Call::of(&request)?, &group, command, mode).await?)
     }
 
     async fn reset_offsets(&self, request: Request<v1::ResetOffsetsRequest>) -> Answer {
         let mut wire = request.get_ref().clone();
-        let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        let (operator, mode) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
         self.resolve_topics(&wire.group, &mut wire.partitions).await?;
         let reset = ResetOffsets {
             operator,
@@ -127,14 +126,12 @@ impl v1::operator_server::Operator for Services {
             shift: wire.shift,
         };
         let group = reset.group.clone();
-        Ok(self
-            .operate_on(Call::of(&request)?, &group, Command::ResetOffsets(reset), dry_run)
-            .await?)
+        Ok(self.operate_on(Call::of(&request)?, &group, Command::ResetOffsets(reset), mode).await?)
     }
 
     async fn evict(&self, request: Request<v1::EvictRequest>) -> Answer {
         let wire = request.get_ref();
-        let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        let (operator, mode) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
         let member = match (wire.member.as_str(), wire.former_owners) {
             ("", true) => None,
             (member, false) => Some(name::<MemberId>("member", member)?),
@@ -145,9 +142,7 @@ impl v1::operator_server::Operator for Services {
         };
         let evict = EvictMember { operator, group: name("group", &wire.group)?, member };
         let group = evict.group.clone();
-        Ok(self
-            .operate_on(Call::of(&request)?, &group, Command::EvictMember(evict), dry_run)
-            .await?)
+        Ok(self.operate_on(Call::of(&request)?, &group, Command::EvictMember(evict), mode).await?)
     }
 
     async fn raise_epoch_floor(
@@ -155,7 +150,8 @@ impl v1::operator_server::Operator for Services {
         request: Request<v1::RaiseEpochFloorRequest>,
     ) -> Result<Response<v1::RaiseEpochFloorResponse>, Status> {
         let wire = request.get_ref();
-        let (operator, dry_run) = asked(&request, wire.context.as_ref(), None)?;
+        let (operator, mode) = asked(&request, wire.context.as_ref(), None)?;
+        let dry_run = mode.without_token()?;
         let floor = epoch("floor", wire.floor)?;
         Call::of(&request)?.describe("raise-epoch-floor", floor.get(), "");
         self.at_leader().await?;
@@ -189,7 +185,8 @@ impl v1::operator_server::Operator for Services {
         request: Request<v1::ChangeSettingsRequest>,
     ) -> Result<Response<v1::ChangeSettingsResponse>, Status> {
         let wire = request.get_ref();
-        let (operator, dry_run) = asked(&request, wire.context.as_ref(), None)?;
+        let (operator, mode) = asked(&request, wire.context.as_ref(), None)?;
+        let dry_run = mode.without_token()?;
         at_most("changes", wire.changes.len(), self.settings().values().count() + 1)?;
         if wire.changes.is_empty() {
             return Err(Malformed::new("changes", "is empty: name at least one setting").into());
@@ -225,10 +222,10 @@ impl v1::operator_server::Operator for Services {
 
     async fn resume_group(&self, request: Request<v1::ResumeGroupRequest>) -> Answer {
         let wire = request.get_ref();
-        let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        let (operator, mode) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
         let group: GroupId = name("group", &wire.group)?;
         let command = Command::ResumeGroup { operator, group: group.clone() };
-        Ok(self.operate(&group, command, dry_run).await?)
+        Ok(self.operate(&group, command, mode).await?)
     }
 
     async fn delete_group(
@@ -236,10 +233,10 @@ impl v1::operator_server::Operator for Services {
         request: Request<v1::DeleteGroupRequest>,
     ) -> Result<Response<v1::DeleteResponse>, Status> {
         let wire = request.get_ref();
-        let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        let (operator, mode) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
         let group: GroupId = name("group", &wire.group)?;
         let command = Command::DeleteGroup { operator, group: group.clone() };
-        Ok(self.delete(&group, None, command, dry_run).await?)
+        Ok(self.delete(&group, None, command, mode).await?)
     }
 
     async fn delete_topic(
@@ -247,12 +244,12 @@ impl v1::operator_server::Operator for Services {
         request: Request<v1::DeleteTopicRequest>,
     ) -> Result<Response<v1::DeleteResponse>, Status> {
         let wire = request.get_ref();
-        let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        let (operator, mode) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
         let group: GroupId = name("group", &wire.group)?;
         let topic: TopicName = name("topic", &wire.topic)?;
         Call::of(&request)?.describe("delete-topic", &topic, "");
         let command = Command::DeleteTopic { operator, group: group.clone(), topic: topic.clone() };
-        Ok(self.delete(&group, Some(&topic), command, dry_run).await?)
+        Ok(self.delete(&group, Some(&topic), command, mode).await?)
     }
 }
 
@@ -263,12 +260,12 @@ impl Services {
         decision: Override,
     ) -> Answer {
         let wire = request.get_ref();
-        let (operator, dry_run) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
+        let (operator, mode) = asked(&request, wire.context.as_ref(), Some(&wire.group))?;
         let group: GroupId = name("group", &wire.group)?;
         Call::of(&request)?.describe(decision.action().as_str(), "", "");
 
         let command = Command::OverrideRollout { operator, group: group.clone(), decision };
-        Ok(self.operate(&group, command, dry_run).await?)
+        Ok(self.operate(&group, command, mode).await?)
     }
 
     /// Removes a group, or one of its topics, and says what is gone and what stays.
@@ -277,7 +274,7 @@ impl Services {
         group: &GroupId,
         topic: Option<&TopicName>,
         command: Command,
-        dry_run: bool,
+        mode: Mode<'_>,
     ) -> Result<Response<v1::DeleteResponse>, CallError> {
         self.at_leader().await?;
         self.linearize().await?;
@@ -285,9 +282,9 @@ impl Services {
             let found = machine.state().group(group).ok()?;
             to_delete(found, topic)
         });
-        let operated = self.operate(group, command, dry_run).await?.into_inner();
-        let v1::OperatorResponse { request_id, index, .. } = operated;
-        Ok(Response::new(v1::DeleteResponse { request_id, index, deleted }))
+        let operated = self.operate(group, command, mode).await?.into_inner();
+        let v1::OperatorResponse { request_id, index, confirm, .. } = operated;
+        Ok(Response::new(v1::DeleteResponse { request_id, index, deleted, confirm }))
     }
 
     async fn rebalance_once(
@@ -295,7 +292,7 @@ impl Services {
         group: &GroupId,
         limits: Limits,
         operator: OperatorContext,
-        dry_run: bool,
+        mode: Mode<'_>,
     ) -> Result<Response<v1::OperatorResponse>, CallError> {
         self.at_leader().await?;
         self.linearize().await?;
@@ -323,7 +320,7 @@ impl Services {
             changes,
             lift_pins: limits.lift_pins,
         });
-        let mut response = self.operate(group, command, dry_run).await?;
+        let mut response = self.operate(group, command, mode).await?;
         let answer = response.get_mut();
         (answer.before, answer.after) =
             (Some(evenness_to_wire(before)), Some(evenness_to_wire(after)));
@@ -340,14 +337,14 @@ impl Services {
         call: &Call,
         group: &GroupId,
         command: Command,
-        dry_run: bool,
+        mode: Mode<'_>,
     ) -> Result<Response<v1::OperatorResponse>, CallError> {
         let requested = self.0.raft.with_machine(|machine| requested(machine.state(), &command));
         if let Some((action, subject, target)) = requested {
             call.describe(action.as_str(), subject, target);
         }
 
-        self.operate(group, command, dry_run).await
+        self.operate(group, command, mode).await
     }
 
     /// The state's own advice for an unknown member is to join, which an operator cannot follow.
@@ -382,12 +379,13 @@ impl Services {
         &self,
         group: &GroupId,
         command: Command,
-        dry_run: bool,
+        mode: Mode<'_>,
     ) -> Result<Response<v1::OperatorResponse>, CallError> {
         self.at_leader().await?;
         let command = self.retry_for(group, &command).await?.unwrap_or(command);
         let mut fence_epoch = 0;
-        let (reply, index, yields) = if dry_run {
+        let dry_run = mode == Mode::DryRun;
+        let (reply, index, yields, confirm) = if dry_run {
             self.linearize().await?;
             let measured = self.0.driver.measured(group).await;
             let (id, asked) = (group.clone(), command);
@@ -395,7 +393,7 @@ impl Services {
             would.map_err(|rejection| self.operator_refusal(group, &rejection))?
         } else {
             let wanted = wanted(&command);
-            let verdict = self.0.proposer.propose(command).await?;
+            let verdict = Box::pin(self.propose_checked(group, command, mode)).await?;
             let reply =
                 verdict.result().map_err(|rejection| self.operator_refusal(group, rejection))?;
             let yields = self
@@ -407,7 +405,7 @@ impl Services {
                     fence_epoch = epoch.get();
                 }
             }
-            (reply.clone(), verdict.index, yields)
+            (reply.clone(), verdict.index, yields, String::new())
         };
         let Reply::Operated { request, group_epoch, moves } = reply else {
             return Err(unexpected("request of an operator"));
@@ -421,6 +419,7 @@ impl Services {
             index: index.0,
             yields,
             fence_epoch,
+            confirm,
             ..v1::OperatorResponse::default()
         }))
     }
@@ -482,12 +481,12 @@ fn resets(
     Ok(resets)
 }
 
-/// Who asks and why, if he may change `group`; also says whether it is a dry run.
-pub(super) fn asked<Q>(
+/// Who asks and why, if he may change `group`; also returns how the request is to be run.
+pub(super) fn asked<'a, Q>(
     request: &Request<Q>,
-    context: Option<&v1::OperatorContext>,
+    context: Option<&'a v1::OperatorContext>,
     group: Option<&str>,
-) -> Result<(OperatorContext, bool), Status> {
+) -> Result<(OperatorContext, Mode<'a>), Status> {
     let call = Call::of(request)?;
     if let Some(group) = group {
         call.permit(group)?;
@@ -495,7 +494,13 @@ pub(super) fn asked<Q>(
     let (mut operator, dry_run) = validate::operator(context, call.client().is_some())?;
     operator.actor = call.change(group.unwrap_or_default(), &operator.actor, &operator.reason);
     call.set_dry_run(dry_run);
-    Ok((operator, dry_run))
+
+    let mode = match context.filter(|wire| !wire.confirm.is_empty()) {
+        _ if dry_run => Mode::DryRun,
+        Some(wire) => Mode::Confirm { request_id: &wire.request_id, token: &wire.confirm },
+        None => Mode::Apply,
+    };
+    Ok((operator, mode))
 }
 
 const fn evenness_to_wire(found: Evenness) -> v1::Evenness {

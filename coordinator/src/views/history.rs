@@ -4,6 +4,7 @@ use tenure_core::State;
 use tenure_core::command::ReleaseReason;
 use tenure_core::event::{FreeCause, OperatorAction};
 use tenure_core::history::{Change, ChangeKind, Forgotten, Grant, Moment, Past};
+use tenure_core::intent::Scope;
 use tenure_core::state::{Operation, PartitionState};
 use tenure_model::limits::WATCH_MESSAGE_CHANGES_MAX;
 use tenure_model::{Epoch, GroupId, Index, MemberId, NextOffset, Partition, RequestId};
@@ -230,6 +231,30 @@ fn ended_by<'a>(
     meanwhile.filter(takes).last()
 }
 
+/// The last request that let the partition run again, between the previous grant and this one.
+fn resumed_by<'a>(
+    state: &'a State,
+    id: &GroupId,
+    partition: Partition,
+    grant: &Grant,
+) -> Option<&'a Operation> {
+    let group = state.group(id).ok()?;
+    let topic = &group.topics.get(&partition.topic_id)?.name;
+    let past = group.partitions.get(&partition)?.past.as_ref()?;
+    let previous = past.grants.iter().rfind(|one| one.epoch < grant.epoch)?;
+
+    let start = state.operations.partition_point(|done| done.index <= previous.granted.revision);
+    let meanwhile = state.operations.range(start..).map(AsRef::as_ref);
+    let meanwhile = meanwhile.take_while(|done: &&Operation| done.index <= grant.granted.revision);
+    let scopes = [Scope::Group, Scope::Topic(topic.clone()), Scope::Partition(partition)];
+    let resumes = |done: &&Operation| {
+        let is_named = || scopes.iter().any(|scope| scope.to_string() == done.subject);
+        matches!(done.action, OperatorAction::ResumeGroup | OperatorAction::Unfence)
+            || (done.action == OperatorAction::Resume && is_named())
+    };
+    meanwhile.filter(|done| done.group.as_ref() == Some(id)).filter(resumes).last()
+}
+
 const fn cause_to_wire(cause: FreeCause) -> v1::EndCause {
     match cause {
         FreeCause::Released(ReleaseReason::Revoked) => v1::EndCause::Revoked,
@@ -321,6 +346,8 @@ fn grant_to_wire(
             operated: ended_by(state, group, partition, grant)
                 .map(|operation| operation_to_wire(state, operation)),
         }),
+        resumed: resumed_by(state, group, partition, grant)
+            .map(|operation| operation_to_wire(state, operation)),
         first_offset: grant.records.first.map(NextOffset::get),
         // Whoever goes on may have gone back.
         next_offset: grant.end.and(grant.records.next).map(NextOffset::get),

@@ -16,6 +16,7 @@ use super::lag::{self, Lags};
 use super::progress::being_read;
 use super::wire::count;
 use crate::leader::member_status::Held;
+use crate::naming::short_id;
 
 /// Smaller lags come and go, and would reorder the rows of a healthy group at each refresh.
 const RANKED_LAG_MIN: u64 = 100;
@@ -34,7 +35,7 @@ pub(crate) fn search(
     for (partition, found) in &known.group.partitions {
         let Some(topic) = known.group.topics.get(&partition.topic_id) else { continue };
         let row = Row { topic: topic.name.as_str(), partition: *partition, found, key: None };
-        let is_wanted = filter.matches(&row)
+        let is_wanted = filter.matches(&row, known.group)
             && (!request.only_lagging || keys.lag(&row).is_some_and(|lag| lag > 0))
             && (!request.only_problems
                 || keys.diagnosis(&row).is_some_and(|found| !found.passes()));
@@ -69,6 +70,15 @@ impl<'a> Row<'a> {
     fn owner(&self) -> Option<&'a str> {
         self.found.ownership.owner().map(MemberId::as_str)
     }
+
+    /// An owner with a generated ID, as `ownerName` of the web UI shows it: `host (m-4b0c)`.
+    fn shown_owner(&self, group: &Group) -> Option<String> {
+        let owner = self.found.ownership.owner()?;
+        let client = group.members.get(owner)?.client.as_str();
+        let process = client.rsplit_once(':').filter(|(_, pid)| pid.parse::<u64>().is_ok());
+        let host = process.map_or(client, |(host, _)| host);
+        Some(format!("{host} ({})", short_id(owner)?))
+    }
 }
 
 fn compare(left: &Row<'_>, right: &Row<'_>, descending: bool) -> Ordering {
@@ -102,13 +112,15 @@ impl<'a> Filter<'a> {
         text.parse().map_or(Self::PartOfName(text), Self::Index)
     }
 
-    fn matches(&self, row: &Row<'_>) -> bool {
+    fn matches(&self, row: &Row<'_>, group: &Group) -> bool {
         match *self {
             Self::Partition(topic, index) => row.name() == (topic, index),
             Self::Index(index) => row.partition.index.get() == index,
             Self::Name(name) => row.topic == name || row.owner() == Some(name),
             Self::PartOfName(part) => {
-                row.topic.contains(part) || row.owner().is_some_and(|owner| owner.contains(part))
+                row.topic.contains(part)
+                    || row.owner().is_some_and(|owner| owner.contains(part))
+                    || row.shown_owner(group).is_some_and(|owner| owner.contains(part))
             }
         }
     }

@@ -263,7 +263,7 @@ pub(crate) fn operator(reason: &str) -> Option<v1::OperatorContext> {
         request_id: String::new(),
         reason: reason.to_owned(),
         actor: "test".to_owned(),
-        dry_run: false,
+        ..Default::default()
     })
 }
 

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests are outside test functions")]
 
 use crate::common;
+mod confirm;
 mod disk;
 mod old_sdk;
 mod places;

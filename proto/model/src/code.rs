@@ -79,7 +79,7 @@ codes! {
     StaleCommit = "STALE_COMMIT", Never;
     /// The group's offsets live elsewhere.
     WrongHome = "WRONG_HOME", Never;
-    /// The target was computed for an earlier group epoch.
+    /// The group has changed since the target was computed, or since the dry run that is confirmed.
     StaleTarget = "STALE_TARGET", Never;
     /// The group was halted because an invariant would have been broken; an operator must investigate.
     GroupHalted = "GROUP_HALTED", Never;

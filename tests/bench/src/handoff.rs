@@ -279,7 +279,7 @@ impl Rig<'_> {
                 request_id: String::new(),
                 reason: "bench".to_owned(),
                 actor: "bench".to_owned(),
-                dry_run: false,
+                ..Default::default()
             }),
             group: group.to_owned(),
             partition: found.partition.clone(),

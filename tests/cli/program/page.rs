@@ -13,6 +13,7 @@ use ui::Ui;
 mod access;
 mod actions;
 mod busy;
+mod confirm;
 mod lag;
 mod large;
 mod letters;

@@ -188,7 +188,7 @@ impl<'a> Crew<'a> {
                 request_id: String::new(),
                 reason: "chaos".to_owned(),
                 actor: "tests".to_owned(),
-                dry_run: false,
+                ..Default::default()
             }),
             group: self.group.clone(),
             kind: "drain".to_owned(),

@@ -41,6 +41,31 @@ fn repeated_request_leaves_newer_letters_and_other_groups() {
 }
 
 #[test]
+fn confirmation_discards_the_letters_of_its_dry_run_or_none() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let _running = reject_two(&pipeline, &[]);
+    let confirmation = || {
+        let preview = pipeline.printed("letters discard @ --all -r test --dry-run");
+        let (_, token) = preview.trim_end().rsplit_once("--confirm ").unwrap();
+        format!("letters discard @ --all -r test --confirm {token}")
+    };
+
+    let outdated = confirmation();
+    pipeline.db.sql("DELETE FROM tenure_dead_letter WHERE record_offset = 0");
+    is_refused(&pipeline, &outdated, "STALE_TARGET");
+
+    let discard = confirmation();
+    pipeline.produce(0, &["-4"]);
+    pipeline.db.reaches(LETTERS, "1 3");
+    is_refused(&pipeline, &discard.replace("discard", "retry"), "STALE_TARGET");
+
+    for count in [": 1 dead letter", ": 0 dead letters"] {
+        assert!(pipeline.printed(&format!("{discard} --request-id once")).contains(count));
+    }
+    assert_eq!(pipeline.db.sql(LETTERS), "3");
+}
+
+#[test]
 fn records_and_reasons_leave_the_service_only_as_it_allows() {
     let Some(pipeline) = bills_pipeline(1) else { return };
     let member =

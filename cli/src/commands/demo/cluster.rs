@@ -156,7 +156,7 @@ impl Cluster {
             request_id: format!("demo-{:016x}", rand::random::<u64>()),
             reason: "the demo moves a partition by hand".to_owned(),
             actor: "demo".to_owned(),
-            dry_run: false,
+            ..Default::default()
         };
         let request = v1::MoveRequest {
             context: Some(context),

@@ -64,6 +64,7 @@ impl Remote {
             reason: args.reason.clone(),
             actor: actor(args.actor.as_ref()),
             dry_run: args.dry_run,
+            confirm: args.confirm.clone().unwrap_or_default(),
         };
         let request = v1::ChangeLettersRequest {
             context: Some(context),

@@ -8,6 +8,7 @@ use tenure_proto::v1;
 
 use super::route::Route;
 use super::{Change, ChangeArgs, ListArgs, Selection};
+use crate::client::operator::print_confirm;
 use crate::render::{Output, Table, complain, count, line, shown, structured, time};
 
 /// A list shows this much of a key and of a reason.
@@ -118,6 +119,7 @@ pub(super) fn change(
             "skipped": skipped,
             "rejected": is_in_topic.then_some(rejected),
             "dry_run": dry_run,
+            "confirm": result.confirm,
             "request_id": (!result.request_id.is_empty()).then_some(&result.request_id),
             "repeated": repeated,
         });
@@ -169,6 +171,7 @@ pub(super) fn change(
             "next: the service retries them; `tenure why {group}` shows how many remain, and `tenure letters undo` takes them back"
         ));
     }
+    print_confirm(&result.confirm);
 }
 
 pub(super) fn letter(

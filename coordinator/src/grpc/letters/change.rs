@@ -15,7 +15,9 @@ use super::requests;
 use crate::access::Call;
 use crate::error::{CallError, unexpected};
 use crate::grpc::Services;
+use crate::grpc::confirm::{Mode, is_repeated, outdated};
 use crate::grpc::operator::asked;
+use crate::views::dry_run::digest;
 
 /// A member that was suspended must not start a batch long after its operator has given up.
 const BATCH_LIFETIME_MS: u64 = 60_000;
@@ -28,14 +30,23 @@ impl Services {
     ) -> Result<v1::ChangeLettersResponse, Status> {
         let call = Call::of(request)?;
         let wire = request.get_ref();
-        let (operator, dry_run) = asked(request, wire.context.as_ref(), Some(&wire.group))?;
+        let (operator, mode) = asked(request, wire.context.as_ref(), Some(&wire.group))?;
         let group: GroupId = name("group", &wire.group)?;
-        let selection = requests::change(wire, change)?;
+        let mut selection = requests::change(wire, change)?;
 
         let id = operator.request.clone();
         let subject = requests::subject(&selection, Some(change));
         let action = change.action().as_str();
         call.describe(action, &subject, format!("request {id}"));
+
+        // A token starts with the time of its dry run, which has not counted later letters.
+        let mut previewed_ms = None;
+        if let Mode::Confirm { token, .. } = mode {
+            let time_ms = token.split_once('-').and_then(|(ms, _)| ms.parse::<u64>().ok());
+            let time_ms = time_ms.ok_or_else(outdated)?;
+            selection = as_first_requested(change, selection, time_ms, None)?;
+            previewed_ms = Some(time_ms);
+        }
 
         // Only its author interprets a `last_id`, so one member runs all batches.
         let member = self.attached_member(&group, Some(change)).await?;
@@ -66,8 +77,19 @@ impl Services {
             topic,
             ..Default::default()
         };
-        if dry_run {
-            return Ok(preview);
+
+        // An undo competes with the owners for the retried letters, so their number keeps falling.
+        let expected = (change != LetterChange::Undo).then_some(changed);
+        let effect = digest(&format!("{group} {action} {subject} {expected:?}"));
+        let confirm = format!("{}-{effect}", previewed_ms.unwrap_or(as_of_unix_ms));
+        if mode == Mode::DryRun {
+            return Ok(v1::ChangeLettersResponse { confirm, ..preview });
+        }
+        if let Mode::Confirm { request_id, token } = mode
+            && token != confirm
+            && !self.0.raft.with_machine(|machine| is_repeated(machine.state(), &group, request_id))
+        {
+            return Err(outdated().into());
         }
 
         let command = Command::ChangeLetters {

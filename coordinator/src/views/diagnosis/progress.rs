@@ -1,14 +1,14 @@
 //! Partitions without evidence of progress, and what members know about the cause.
 
 use tenure_core::state::PartitionState;
-use tenure_model::{MemberId, Partition};
+use tenure_model::{MemberId, NextOffset, Partition};
 use tenure_proto::v1;
 
 use super::{Diagnosis, Known, Problem, seconds};
 use crate::leader::member_status::{Held, Hindrance};
 use crate::leader::waits::{Evidence, NO_PROGRESS_MS_MIN, STILL_REPORTED_MS};
 use crate::naming::partition_name;
-use crate::views::heard::{committed_progress, held_by};
+use crate::views::heard::{committed, committed_progress, held_by};
 use crate::views::{lag, progress};
 
 /// A batch that takes this long can make other partitions time out while they wait for a connection.
@@ -292,6 +292,7 @@ impl Known<'_> {
         let status = self.heard.status(self.id, owner)?;
         let work = status.work.as_ref()?;
         let batches = work.slow_batches?;
+        let hanging = self.hanging_record(name, owner, found).filter(|_| !needs_database);
         let owner = self.who(owner);
         let v1::SlowBatches { handling, oldest_ms, database_responds, .. } = batches;
         if oldest_ms < SLOW_BATCH_MS || (needs_database && !(database_responds && handling > 0)) {
@@ -316,13 +317,32 @@ impl Known<'_> {
             count => format!("; {count} partitions wait for their turn behind it"),
         };
         let (limit, raise) = connection_limit(Some(batches));
-        Some(Diagnosis::new(
-            Problem::SlowHandler,
-            format!(
-                "{stuck}: the {step} of {owner} is slow or hangs, and has not finished {unfinished}{queue}{limit}"
-            ),
-            format!("find what the {step} waits for; {fix}{raise}"),
-        ))
+        let cause = format!(
+            "{stuck}: the {step} of {owner} is slow or hangs, and has not finished {unfinished}{queue}{limit}"
+        );
+        let mut next = format!("find what the {step} waits for; {fix}{raise}");
+        if let Some(record) = hanging {
+            next +=
+                &format!("; if the record is at fault, skip it with {}", self.skip(name, record));
+        }
+        let record = hanging.map(|record| (record, true));
+        Some(Diagnosis { record, ..Diagnosis::new(Problem::SlowHandler, cause, next) })
+    }
+
+    /// The record of the group's only slow call, if a skip can pass it. Several slow calls suggest an outage.
+    fn hanging_record(
+        &self,
+        name: &str,
+        owner: &MemberId,
+        found: &PartitionState,
+    ) -> Option<NextOffset> {
+        let call = self.running_call(name, owner).filter(|call| call.records == 1)?;
+        let mut held = self.heard.status(self.id, owner)?.held.iter();
+        let held = held.find(|held| partition_name(self.state, self.id, held.partition) == name);
+
+        let call_count: usize = self.heard.work(self.id).map(|work| work.slow_calls.len()).sum();
+        let is_first = committed(found, held) == Some(call.offset);
+        NextOffset::new(call.offset).ok().filter(|_| is_first && call_count == 1)
     }
 }
 

@@ -1172,6 +1172,25 @@ fn record_whose_handler_hangs_is_no_fault_of_the_sink() {
 }
 
 #[test]
+fn hanging_record_may_be_skipped_if_it_is_the_first_and_no_other_call_hangs() {
+    let skip_offset = |change: fn(&mut Vec<v1::SlowCall>)| {
+        let mut scene = Scene::new();
+        scene.queue(1, 40_000);
+        scene.hold_turn(0);
+        change(&mut scene.work().slow_calls);
+
+        let found = scene.diagnosis().unwrap();
+        assert_eq!(found.next.contains("orders/0 --at 5 "), found.skip_offset.is_some());
+        found.skip_offset
+    };
+
+    assert_eq!(skip_offset(|_| {}), Some(5));
+    assert_eq!(skip_offset(|calls| calls[0].offset = 6), None);
+    assert_eq!(skip_offset(|calls| calls[0].records = 2), None);
+    assert_eq!(skip_offset(|calls| calls.push(v1::SlowCall::default())), None);
+}
+
+#[test]
 fn wait_is_no_problem_once_nothing_waits_or_an_operator_has_paused_the_partition() {
     let [mut drained, mut paused] = [(); 2].map(|()| Scene::new());
     drained.wait(0);

@@ -64,7 +64,7 @@ impl Known<'_> {
         .to_owned();
 
         // Only the oldest unfinished record can be skipped.
-        let may_skip = problem == Problem::WindowFull && blocked.offset == window.finished.offset;
+        let may_skip = problem != Problem::KeyBlocked && blocked.offset == window.finished.offset;
         if may_skip {
             next += &format!(
                 "; if it cannot succeed, skip it with {}",

@@ -6,6 +6,7 @@
 import { selectField } from "./dialog.js";
 import { h } from "./dom.js";
 import { capitalize, partitionName } from "./format.js";
+import { ownerName } from "./owners.js";
 
 const UNDO = {
   pin: "Unpin",
@@ -47,8 +48,8 @@ export function pause(group, info) {
  */
 export function move(group, info, members) {
   const others = members.filter(({ member, draining }) => member !== info.member && !draining);
-  const options = others.map(({ member, owned }) => [member, `${member} (owns ${owned})`]);
-  if (info.member) options.push([info.member, `${info.member} (current owner)`]);
+  const options = others.map(({ member, owned }) => [member, `${ownerName(member)}, owns ${owned}`]);
+  if (info.member) options.push([info.member, `${ownerName(info.member)}, current owner`]);
 
   return {
     verb: "Move",
@@ -70,7 +71,7 @@ export function restrict(group, kind, { member, owned }) {
   const limit = { name: "most", type: "number", min: 1, required: true, value: Math.max(1, owned) };
   return {
     verb: capitalize(kind),
-    subject: member,
+    subject: ownerName(member),
     effect: RESTRICTIONS[kind],
     method: "Operator/ChangeIntent",
     fields: () => [kind === "cap" && h("label", {}, "Partitions", h("input", limit)), durationField()],
@@ -127,7 +128,7 @@ export function undo(group, intent) {
 export function subjectOf(intent) {
   if (intent.label) return `members with ${intent.label.name}=${intent.label.value}`;
   if (intent.instance_id) return `instance ${intent.instance_id}`;
-  return partitionName(intent) || intent.member || "all partitions";
+  return partitionName(intent) || ownerName(intent.member) || "all partitions";
 }
 
 function durationField() {

@@ -14,7 +14,7 @@ import { byId, h, render } from "./dom.js";
 import { behind, dateTime, deadLetters, duration, grantLines, lag, number, partitionName, position } from "./format.js";
 import { badge, explanation, memberHealth, partitionHealth } from "./health.js";
 import { option, setOptions } from "./location.js";
-import { ownerLabel, ownerStyle } from "./owners.js";
+import { ownerLabel, ownerName, ownerStyle } from "./owners.js";
 import { resetPartition, skipRecord, undoReset } from "./reset.js";
 import { redraw, refresh } from "./updates.js";
 import { button } from "./widgets.js";
@@ -56,7 +56,7 @@ export class Details {
     const selected = this.#selected;
     if (!panel.open || typeof selected === "string") return;
 
-    const { partition, since_unix_ms } = selected.info;
+    const { partition, since_unix_ms, pinned, paused } = selected.info;
     const page = await call("Ownership/QueryGroup", {
       group,
       topic: partition.topic_id,
@@ -68,7 +68,7 @@ export class Details {
     if (!info) return;
 
     // The explanation examines the whole group, so it is requested only after a change.
-    if (!selected.history || info.since_unix_ms !== since_unix_ms)
+    if (!selected.history || info.since_unix_ms !== since_unix_ms || info.pinned !== pinned || info.paused !== paused)
       selected.history = await call("Ownership/History", { group, partition, explain: true });
     selected.info = info;
   }
@@ -82,11 +82,13 @@ export class Details {
     const { title, health, diagnosis, actions, body } =
       typeof selected === "string" ? memberContent(selected, overview) : partitionContent(selected, overview);
 
+    // On a narrow screen, the panel covers the page's warning.
+    const warning = byId("error").textContent;
     const heading = h(
       "div.bar",
       {},
       h("h2", { id: "details-title" }, title),
-      badge(health),
+      badge(warning ? { level: "unknown", label: "Not updated" } : health),
       h(
         "div.tools",
         {},
@@ -99,6 +101,7 @@ export class Details {
         "div.stack",
         {},
         heading,
+        h("p.error", {}, warning || undefined),
         explanation(diagnosis),
         canOperate && h("div.tools", {}, actions.map(actionButton)),
         body,
@@ -119,7 +122,7 @@ function partitionContent({ info, history, removed }, { summary: { group }, memb
   const actions = intents.filter((intent) => partitionName(intent) === title).map((intent) => undo(group, intent));
   if (!info.paused && members.length > 0) actions.push(move(group, info, members));
   if (!info.paused) actions.push(pause(group, info));
-  const skip = skipRecord(group, info.diagnosis);
+  const skip = skipRecord(group, info.diagnosis, info.committed);
   if (skip) actions.unshift(skip);
   actions.push(resetPartition(group, info));
   if (info.offset_reset) actions.push(undoReset(group, info));
@@ -154,7 +157,7 @@ function grantItem(grant) {
   return h(
     "li",
     { style: ownerStyle(grant.member) },
-    h("strong", {}, grant.member),
+    h("strong", { title: grant.member }, ownerName(grant.member)),
     h("p.muted", {}, grantLines(grant).join("\n")),
   );
 }

@@ -1,9 +1,15 @@
-// The dialog of every change. It applies exactly the request whose dry run it shows.
+// The dialog of every change. It confirms the dry run that it shows, and ends with the result.
 
 /** @import { Child } from "./dom.js" */
 /** @import { LetterChange, LetterMethod, OperatorMethod, OperatorResponse } from "./protocol.js" */
 /** @typedef {Record<string, string>} Values */
-/** @typedef {{ request: object, preview?: Child | ((response: OperatorResponse) => Child) }} Plan */
+
+/**
+ * @typedef {object} Plan
+ * @property {object} request
+ * @property {Child | ((response: OperatorResponse) => Promise<Child>)} [preview]
+ * @property {(response: OperatorResponse) => Promise<{ content: Child, isPending: boolean }>} [result]
+ */
 
 /**
  * @typedef {object} Action
@@ -19,6 +25,7 @@
 import { ApiError, call, messageOf } from "./api.js";
 import { byId, h, render } from "./dom.js";
 import { count, number, partitionName } from "./format.js";
+import { ownerName } from "./owners.js";
 import { table } from "./table.js";
 import { refresh } from "./updates.js";
 import { button } from "./widgets.js";
@@ -26,6 +33,7 @@ import { button } from "./widgets.js";
 export const PREVIEW_ROWS_MAX = 100;
 
 const ACTOR = "web-ui";
+const RESULT_POLL_MS = 1_000;
 const dialog = /** @type {HTMLDialogElement} */ (byId("action"));
 
 /** @param {Action} action */
@@ -64,7 +72,10 @@ class ActionForm {
   submit = /** @type {HTMLButtonElement} */ (h("button.primary"));
   /** Identifies the newest dry run. A retry sends the same ID, so the change is applied once. */
   requestId = "";
-  request = {};
+  /** @type {Plan} */
+  plan = { request: {} };
+  /** The token of the dry run that is shown. */
+  confirm = "";
 
   /** @param {Action} action */
   constructor(action) {
@@ -118,36 +129,35 @@ class ActionForm {
     render(this.error);
 
     try {
-      const { request, preview } = await this.action.plan(this.values());
+      const plan = await this.action.plan(this.values());
       const response = await call(this.action.method, {
-        ...request,
+        ...plan.request,
         context: { actor: ACTOR, reason: "preview", dry_run: true },
       });
+      const content = "moves" in response ? await operatorPreview(response, plan) : letterCounts(response, false);
       if (this.requestId !== requestId) return;
 
-      this.request = request;
+      this.plan = plan;
+      this.confirm = response.confirm;
       this.submit.disabled = false;
-      render(
-        this.preview,
-        h("h3", {}, "Dry run"),
-        ...("moves" in response ? operatorPreview(response, preview) : letterPreview(response)),
-      );
+      render(this.preview, h("h3", {}, "Dry run"), ...content);
     } catch (error) {
       if (this.requestId === requestId) render(this.preview, h("p.error", {}, messageOf(error)));
     }
   }
 
   async apply() {
-    const { request, requestId } = this;
+    const { plan, requestId, confirm } = this;
     this.submit.disabled = true;
     try {
-      await call(this.action.method, {
-        ...request,
-        context: { actor: ACTOR, reason: this.values().reason, request_id: requestId },
+      const response = await call(this.action.method, {
+        ...plan.request,
+        context: { actor: ACTOR, reason: this.values().reason, request_id: requestId, confirm },
       });
-      if (this.form.isConnected) dialog.close();
       this.action.onApplied?.();
+      void this.showResult(response, plan);
     } catch (error) {
+      if (error instanceof ApiError && error.code === "STALE_TARGET") void this.dryRun();
       render(
         this.error,
         messageOf(error),
@@ -157,28 +167,54 @@ class ActionForm {
     }
     refresh();
   }
+
+  /**
+   * Replaces the form, and follows the result until it is final or the dialog closes.
+   * @param {OperatorResponse | LetterChange} response
+   * @param {Plan} plan
+   */
+  async showResult(response, { result }) {
+    const outcome = h("div.preview", { id: "result", role: "status" }, "The request is applied.");
+    const close = /** @type {HTMLElement} */ (button("Close", () => dialog.close()));
+    this.form.replaceChildren(this.form.children[0], outcome, h("div.tools", {}, close));
+    close.focus();
+    if (!("moves" in response)) render(outcome, ...letterCounts(response, true));
+
+    while (result && "moves" in response && dialog.open && this.form.isConnected) {
+      const { content, isPending } = await result(response).catch((error) => ({
+        content: `The request is applied, but its result is unknown: ${messageOf(error)}`,
+        isPending: true,
+      }));
+      render(outcome, content);
+      if (!isPending) return;
+      await new Promise((resolve) => setTimeout(resolve, RESULT_POLL_MS));
+    }
+  }
 }
 
 /**
  * @param {OperatorResponse} response
- * @param {Plan["preview"]} preview
- * @returns {Child[]}
+ * @param {Plan} plan
+ * @returns {Promise<Child[]>}
  */
-function operatorPreview(response, preview) {
+async function operatorPreview(response, { preview }) {
   return [
     response.yields.map((conflict) => h("p.error", {}, conflict)),
-    typeof preview === "function" ? preview(response) : (preview ?? moveList(response)),
+    typeof preview === "function" ? await preview(response) : (preview ?? moveList(response)),
   ];
 }
 
 /**
  * @param {LetterChange} change
+ * @param {boolean} isApplied
  * @returns {Child[]}
  */
-function letterPreview({ changed, left, skipped, topic }) {
+function letterCounts({ changed, left, skipped, rejected, repeated, topic }, isApplied) {
   const skips = count(skipped, "skipped record");
   return [
-    h("p", {}, `Affects ${count(changed, "letter")}.`),
+    h("p", {}, `${isApplied ? "Applied to" : "Affects"} ${count(changed, "letter")}.`),
+    rejected > 0 && h("p.error", {}, `${count(rejected, "letter")} failed again, and returned to the list.`),
+    repeated && h("p", {}, "An earlier attempt may have changed more."),
     left > 0 && h("p", {}, `Leaves ${count(left, "letter")} that the group will read again.`),
     skipped > 0 && h("p", {}, topic ? `Includes ${skips}.` : `Leaves ${skips}. Use the buttons in the row of each.`),
   ];
@@ -191,10 +227,14 @@ function moveList({ moves }) {
   const list = table(
     [
       { title: "Partition", cell: (move) => partitionName(move) },
-      { title: "From", cell: (move) => move.from_member || "no owner" },
-      { title: "To", cell: (move) => move.to_member || "not assigned" },
+      { title: "From", cell: (move) => ownerName(move.from_member) || "no owner" },
+      { title: "To", cell: (move) => ownerName(move.to_member) || "not assigned" },
     ],
     moves.slice(0, PREVIEW_ROWS_MAX),
   );
-  return [h("p", {}, `Affects ${count(moves.length, "partition")}.`), list, omittedRows(moves.length)];
+  return [
+    h("p", {}, `Affects ${count(moves.length, "partition")}, as they are assigned now.`),
+    list,
+    omittedRows(moves.length),
+  ];
 }

@@ -5,6 +5,7 @@
 import { watch } from "./api.js";
 import { h } from "./dom.js";
 import { capitalize, dateTime, partitionName, words } from "./format.js";
+import { ownerName } from "./owners.js";
 import { refresh } from "./updates.js";
 import { card } from "./widgets.js";
 
@@ -15,7 +16,7 @@ const PAST_REVISIONS = 5_000;
 const PARTITIONS_MAX = 10_000;
 
 export class EventLog {
-  /** @type {{ time: number, text: string }[]} */
+  /** @type {{ time: number, change: Change }[]} */
   #events = [];
   /** @type {AbortController | undefined} */
   #stream;
@@ -43,7 +44,9 @@ export class EventLog {
   }
 
   render() {
-    const items = this.#events.toReversed().map(({ time, text }) => h("li", {}, h("time", {}, dateTime(time)), text));
+    const items = this.#events
+      .toReversed()
+      .map(({ time, change }) => h("li", {}, h("time", {}, dateTime(time)), describe(change)));
     const empty = this.#isTooLarge ? "Use tenure watch to follow a group of this size." : "No recent events.";
     return card(
       "events",
@@ -65,10 +68,10 @@ export class EventLog {
       if (compacted) refresh();
       if (!revision) continue;
 
-      const added = revision.changes
-        .slice(-EVENTS_MAX)
-        .map((change) => ({ time: revision.time_unix_ms, text: describe(change) }));
-      this.#events = [...this.#events, ...added].slice(-EVENTS_MAX);
+      // One pause causes hundreds of changes, which must not displace it.
+      const all = [...this.#events, ...revision.changes.map((change) => ({ time: revision.time_unix_ms, change }))];
+      const actions = new Set(all.filter(({ change }) => change.operated).slice(-EVENTS_MAX));
+      this.#events = all.filter((event, index) => actions.has(event) || index >= all.length - EVENTS_MAX);
       refresh();
     }
   }
@@ -76,11 +79,13 @@ export class EventLog {
 
 /** @param {Change} change */
 function describe(change) {
-  const { kind, member, operated, cause, finding } = change;
+  const { kind, operated, cause, finding } = change;
+  const member = ownerName(change.member);
   if (finding) return finding.cause;
   if (operated) {
     const { action, subject, target, actor, reason } = operated;
-    return `${capitalize(words(action))} ${subject} ${target && `to ${target}`} by ${actor}: ${reason}`;
+    const verb = capitalize(words(action.replace(/-letters$/, "")));
+    return `${verb} ${subject.replace(/ \(selection \w+\)$/, "")} ${target && `to ${target}`} by ${actor}: ${reason}`;
   }
   if (!change.partition) return `${member} ${words(kind).replace("member ", "")}`;
 

@@ -77,11 +77,12 @@ export function deadLetters(letters) {
 }
 
 /**
- * A position comes from a heartbeat, which can be older than the last commit.
- * @param {{ position?: number, committed?: number }} info
+ * A position comes from a heartbeat, which can be older than the last commit. The lag counts from that commit.
+ * @param {{ position?: number, committed?: number, diagnosis?: object }} info
  */
-export function position(info) {
-  return number(info.position === undefined ? info.committed : Math.max(info.position, info.committed ?? 0));
+export function position({ position: read, committed, diagnosis }) {
+  if (read === undefined || read <= (committed ?? -1)) return number(committed);
+  return number(read) + (diagnosis && committed !== undefined ? ` (${number(committed)} committed)` : "");
 }
 
 /** @param {{ topic: string, partition?: Partition }} subject */
@@ -111,8 +112,9 @@ export function capitalize(text) {
 }
 
 /** @param {Grant} grant */
-export function grantLines({ epoch, granted_unix_ms, end, first_offset: first, next_offset: next }) {
+export function grantLines({ epoch, granted_unix_ms, resumed, end, first_offset: first, next_offset: next }) {
   const lines = [`Epoch ${epoch}`, `Granted ${dateTime(granted_unix_ms)}`];
+  if (resumed) lines.push(`Resumed by ${resumed.actor}: ${resumed.reason}`);
   lines.push(
     end ? `Ended after ${duration(end.time_unix_ms - granted_unix_ms)}: ${words(end.cause)}` : "Current owner",
   );

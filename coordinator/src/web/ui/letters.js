@@ -24,7 +24,8 @@ import { button, card, linkButton } from "./widgets.js";
 const PAGE_SIZE = 20;
 const REASONS_MAX = 10;
 const EFFECTS = {
-  Retry: "The service handles each letter again. Later records of its key may already be applied.",
+  Retry:
+    "The service handles each letter again. Later records of its key may already be applied. One that fails returns to the list.",
   Discard: "Each letter is deleted permanently.",
 };
 
@@ -51,8 +52,10 @@ export class Letters {
     return card(
       "letters",
       "Dead letters",
-      canOperate && button(view ? "Reload" : "Show letters", () => this.#list([])),
-      stored && h("p", {}, `${capitalize(storedLetters(stored))}, counted ${duration(stored.age_ms)} ago.`),
+      canOperate && button(view ? "Reload" : "Show letters", () => this.#list([], view?.reason)),
+      // The members count at other times than a list does, and one card must not show two totals.
+      view && h("p", {}, `Listed on ${dateTime(view.page.as_of_unix_ms)}.`),
+      stored && !view && h("p", {}, `${capitalize(storedLetters(stored))}, counted ${duration(stored.age_ms)} ago.`),
       stored?.expires_in_ms !== undefined &&
         h("p", {}, `Retention may remove the oldest in ${duration(stored.expires_in_ms)}.`),
       !canOperate && h("p.note", {}, "Listing them requires the operator role."),
@@ -80,12 +83,14 @@ export class Letters {
   /** @param {View} view */
   #letterTable(view) {
     const { page, tokens, reason } = view;
-    if (page.total === 0) return h("p.empty", {}, "No letters.");
+    const scope = reason ? `with the reason “${reason.reason}”` : "of all reasons";
+    const allReasons = button("All reasons", () => this.#list([]));
+    if (page.total === 0) return h("p.empty", {}, `No letters${reason ? ` ${scope}` : ""}. `, reason && allReasons);
 
-    const title = count(page.total, "letter") + (reason ? ` with the reason “${reason.reason}”` : "");
+    const title = `${count(page.total, "letter")} ${scope}`;
     const listed = { reason_key: reason?.key, until_unix_ms: page.as_of_unix_ms };
     /** @param {Letter} letter */
-    const rowActions = (letter) => this.#actions(letterName(letter), { ids: [letter.id] });
+    const rowActions = (letter) => this.#actions(letterName(letter), { ids: [letter.id] }, reason);
     const list = table(
       [
         { title: "Record", cell: (letter) => this.#link(view, letter) },
@@ -96,7 +101,7 @@ export class Letters {
       page.letters,
     );
     const pager = [
-      reason && button("All reasons", () => this.#list([])),
+      reason && allReasons,
       tokens.length > 0 && button("Previous", () => this.#list(tokens.slice(0, -1), reason)),
       page.next_page_token && button("Next", () => this.#list([...tokens, page.next_page_token], reason)),
     ];
@@ -104,7 +109,7 @@ export class Letters {
     const actions =
       page.topic && reason
         ? h("p.note", {}, "Letters in a topic are retried or discarded together, under “All reasons”.")
-        : this.#actions("the listed letters", listed);
+        : this.#actions(`the letters ${scope}`, listed, reason);
     const heading = h("div.bar", {}, h("h3.letter-text", {}, title), actions);
     return h("div.stack", { id: "letter-list" }, heading, list, h("div.pager", {}, pager));
   }
@@ -131,8 +136,9 @@ export class Letters {
   /**
    * @param {string} subject
    * @param {object} selection
+   * @param {ReasonCount} [reason] The list keeps this filter, so that its buttons never widen.
    */
-  #actions(subject, selection) {
+  #actions(subject, selection, reason) {
     /** @type {(verb: "Retry" | "Discard") => Action} */
     const action = (verb) => ({
       verb,
@@ -140,7 +146,7 @@ export class Letters {
       effect: EFFECTS[verb],
       method: `Letters/${verb}`,
       plan: () => ({ request: { group: this.group, selection } }),
-      onApplied: () => this.#list([]),
+      onApplied: () => this.#list([], reason),
     });
     return h("div.tools", {}, actionButton(action("Retry")), actionButton(action("Discard")));
   }
@@ -183,6 +189,7 @@ async function load(group, tokens, reason) {
   const page = await call("Letters/List", { group, selection, limit: PAGE_SIZE, page_token: tokens.at(-1) });
   if (page.reasons_withheld || reason || tokens.length > 0) return { page, tokens, reason, reasons: [] };
 
-  const { reasons } = await call("Letters/List", { group, by_reason: true, limit: REASONS_MAX });
+  const listed = { until_unix_ms: page.as_of_unix_ms };
+  const { reasons } = await call("Letters/List", { group, selection: listed, by_reason: true, limit: REASONS_MAX });
   return { page, tokens, reasons };
 }

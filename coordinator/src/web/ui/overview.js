@@ -83,7 +83,7 @@ export class OverviewPage {
         optional: true,
         key: (group) => group.stored_letters?.count || group.dead_letters?.count,
         cell: ({ dead_letters: recent, stored_letters: stored }) =>
-          stored?.count ? `${deadLetters(recent)} new, ${storedLetters(stored)}` : deadLetters(recent),
+          stored?.count ? [recent && `${deadLetters(recent)} new, `, storedLetters(stored)] : deadLetters(recent),
       },
       {
         title: "Members",

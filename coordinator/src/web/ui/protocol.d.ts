@@ -118,6 +118,10 @@ export interface PartitionInfo {
   lag?: Lag;
   diagnosis?: Diagnosis;
   offset_reset?: {
+    request_id: string;
+    asked_revision: number;
+    actor: string;
+    reason: string;
     done: boolean;
     kept: boolean;
     cleared_count: number;
@@ -162,6 +166,7 @@ export interface Grant {
   granted_unix_ms: number;
   first_offset?: number;
   next_offset?: number;
+  resumed?: Operated;
   end?: { time_unix_ms: number; cause: string; operated?: Operated; finding?: Finding };
 }
 
@@ -248,6 +253,9 @@ export interface WatchMessage {
 }
 
 export interface OperatorResponse {
+  request_id: string;
+  index: number;
+  confirm: string;
   moves: { partition: Partition; topic: string; from_member: string; to_member: string }[];
   yields: string[];
 }
@@ -294,6 +302,9 @@ export interface LetterChange {
   changed: number;
   left: number;
   skipped: number;
+  rejected: number;
+  repeated: boolean;
+  confirm: string;
   topic: string;
 }
 

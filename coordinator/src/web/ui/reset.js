@@ -1,8 +1,10 @@
-// Offset resets, with a preview of the records that they skip or repeat.
+// Offset resets, with a preview and the result of what they skip or repeat.
 
-/** @import { Action, Values } from "./dialog.js" */
+/** @import { Action, Plan, Values } from "./dialog.js" */
 /** @import { Diagnosis, OperatorResponse, PartitionInfo } from "./protocol.js" */
 /** @typedef {{ earliest?: true, latest?: true, at?: number, since_unix_ms?: number }} Target */
+/** @typedef {{ topic?: string, index?: number }} Filter */
+/** @typedef {{ info: PartitionInfo, from?: number, to?: number, place?: string, note?: string }} Row */
 
 import { call, findPartition } from "./api.js";
 import { PREVIEW_ROWS_MAX, omittedRows, selectField } from "./dialog.js";
@@ -12,6 +14,13 @@ import { table } from "./table.js";
 
 /** The limit of one `ResetOffsets` call. */
 const PARTITIONS_MAX = 10_000;
+
+const BY_OFFSETS = "Transactions and compaction leave offsets without a record, so fewer records may be affected.";
+const ESTIMATED =
+  "These numbers change while the group runs, and an offset outside the log becomes its nearer end. " + BY_OFFSETS;
+
+/** Problems in which one record may block a partition, although the diagnosis names none. */
+const STALLS = ["slow-handler", "stalled", "no-progress"];
 
 /**
  * @param {string} group
@@ -36,7 +45,7 @@ export function resetPartition(group, info) {
   return {
     ...reset("Reset offset", partitionName(info)),
     fields: (values) => targetFields(values, [["offset", "An offset"]]),
-    plan: (values) => plan(group, { topic: info.partition.topic_id, index: info.partition.index }, target(values)),
+    plan: (values) => plan(group, filterOf(info), target(values)),
   };
 }
 
@@ -49,48 +58,46 @@ export function undoReset(group, info) {
   return {
     ...reset("Undo reset", info ? partitionName(info) : group),
     effect: "Returns to the offsets from before the last reset, or cancels it if it is still pending.",
-    plan: async () => {
-      const filter = info && { topic: info.partition.topic_id, index: info.partition.index };
-      const page = await call("Ownership/QueryGroup", { group, ...filter, limit: PARTITIONS_MAX });
+    plan: () => {
+      const filter = info ? filterOf(info) : {};
+      /** @type {PartitionInfo[]} */
+      let undone = [];
       return {
         request: { group, partitions: info ? [info.partition] : [] },
-        preview: (/** @type {OperatorResponse} */ response) => undoPreview(page.partitions, response),
+        // If they were read before the dry run, its token could stand for a later reset than the one that is shown.
+        preview: async (response) => {
+          undone = await affectedBy(group, filter, response);
+          return undoPreview(undone);
+        },
+        result: (response) => result(group, filter, response, undone),
       };
     },
   };
 }
 
-/**
- * @param {PartitionInfo[]} partitions
- * @param {OperatorResponse} response
- */
-function undoPreview(partitions, { moves }) {
-  const names = new Set(moves.map(partitionName));
-  const affected = partitions.filter((info) => !info.replaced && names.has(partitionName(info)));
-  const list = table(
-    [
-      { title: "Partition", cell: (info) => partitionName(info) },
-      { title: "Effect", cell: undoEffect },
-    ],
-    affected.slice(0, PREVIEW_ROWS_MAX),
-  );
+/** @param {PartitionInfo[]} affected */
+function undoPreview(affected) {
+  const { actor, reason } = affected.at(0)?.offset_reset ?? {};
   const advice =
     "The skipped record was kept. To repeat no other record, retry it under Dead letters instead. " +
     "If it is not listed there, it has already been retried or discarded.";
 
   return [
-    h("p", {}, `Affects ${count(moves.length, "partition")}.`),
-    list,
-    omittedRows(moves.length),
+    actor && h("p", {}, `Undoes the reset by ${actor}: ${reason}`),
+    ...offsetList(affected.map(undoRow), "about "),
+    h("p.note", {}, ESTIMATED),
     repeatedNote(affected.map(repeatedByUndo)),
     affected.some((info) => info.offset_reset?.kept) && h("p", {}, h("strong", {}, advice)),
   ];
 }
 
-/** @param {PartitionInfo} info */
-function undoEffect({ offset_reset, committed }) {
-  const from = offset_reset?.found?.from;
-  return from === undefined ? "cancels the reset" : effect(from - (committed ?? NaN), {});
+/**
+ * @param {PartitionInfo} info
+ * @returns {Row}
+ */
+function undoRow(info) {
+  const to = info.offset_reset?.found?.from;
+  return to === undefined ? { info, note: "cancels the reset" } : { info, from: info.committed, to };
 }
 
 /**
@@ -112,15 +119,20 @@ function repeatedNote(counts) {
 }
 
 /**
- * The action that skips the record which a diagnosis blames, if it does.
+ * The action that skips the record which a diagnosis blames, or else the first one of a stalled partition.
  * @param {string} group
  * @param {Diagnosis | undefined} diagnosis
+ * @param {number} [committed] The offset of that partition.
  * @returns {Action | undefined}
  */
-export function skipRecord(group, diagnosis) {
-  if (diagnosis?.skip_offset === undefined) return undefined;
+export function skipRecord(group, diagnosis, committed) {
+  if (!diagnosis) return undefined;
 
-  const { partition: name, skip_offset: past } = diagnosis;
+  const { partition: name, problem, skip_offset: blamed } = diagnosis;
+  const past = blamed ?? (STALLS.includes(problem) ? committed : undefined);
+  if (past === undefined) return undefined;
+
+  const doubt = "It is the first unprocessed record, and may be valid: the cause can be a later one, or an outage.";
   return {
     verb: "Skip",
     subject: `offset ${past} of ${name}`,
@@ -133,7 +145,11 @@ export function skipRecord(group, diagnosis) {
       const { overview } = await call("Ownership/QueryGroup", { group, overview: true });
       return {
         request: { group, to: { past }, partitions: [info.partition] },
-        preview: h("p", {}, `Skips 1 record. ${keeping(overview.summary.keeps_skipped_records)}`),
+        preview: [
+          h("p", {}, `Skips 1 record. ${keeping(overview.summary.keeps_skipped_records)}`),
+          blamed === undefined && h("p", {}, h("strong", {}, doubt)),
+        ],
+        result: (response) => result(group, filterOf(info), response, []),
       };
     },
   };
@@ -155,7 +171,7 @@ function reset(verb, name) {
   return {
     verb,
     subject: `of ${name}`,
-    effect: "Each partition is revoked, and its next owner continues at the new offset.",
+    effect: "Each partition is revoked, and its next owner continues at the new offset. Skipped records are not kept.",
     method: "Operator/ResetOffsets",
   };
 }
@@ -198,8 +214,9 @@ function target({ to, time, offset }) {
 
 /**
  * @param {string} group
- * @param {{ topic: string, index?: number }} filter
+ * @param {Filter} filter
  * @param {Target} to
+ * @returns {Promise<Plan>}
  */
 async function plan(group, filter, to) {
   const page = await call("Ownership/QueryGroup", { group, ...filter, limit: PARTITIONS_MAX });
@@ -217,6 +234,7 @@ async function plan(group, filter, to) {
   return {
     request: { group, to, partitions: partitions.map(({ partition }) => partition) },
     preview: preview(partitions, to),
+    result: (response) => result(group, filter, response, []),
   };
 }
 
@@ -225,45 +243,114 @@ async function plan(group, filter, to) {
  * @param {Target} to
  */
 function preview(partitions, to) {
-  const rows = partitions.map((info) => {
-    const from = info.committed;
-    const offset = to.earliest ? 0 : to.latest ? info.end_offset : to.at;
-    return { info, from, offset, shift: (offset ?? NaN) - (from ?? NaN) };
-  });
-  const total = rows.reduce((sum, { shift }) => sum + shift, 0);
   const place = to.since_unix_ms === undefined ? to.earliest && "earliest" : new Date(to.since_unix_ms).toISOString();
+  const rows = partitions.map((info) => {
+    const offset = to.earliest ? 0 : to.latest ? info.end_offset : to.at;
+    return { info, from: info.committed, to: offset, place };
+  });
 
-  const list = table(
-    [
-      { title: "Partition", cell: (row) => partitionName(row.info) },
-      { title: "From", numeric: true, cell: (row) => number(row.from) },
-      { title: "To", numeric: true, cell: (row) => place ?? number(row.offset) },
-      { title: "Effect", cell: (row) => effect(row.shift, to) },
-    ],
-    rows.slice(0, PREVIEW_ROWS_MAX),
-  );
-  const summary = Number.isNaN(total)
-    ? "the number of records is unknown until the owners look up the offsets"
-    : effect(total, to);
+  // The coordinator does not know where a log starts, nor where that of a paused partition ends.
+  const isBound = to.earliest || partitions[0].end_offset === undefined;
+  // A time is taken to lie before the offset.
+  const repeated = rows.map((row) => (shiftOf(row) >= 0 ? 0 : row.info.finished_count));
   return [
-    h("p", {}, h("strong", {}, `${count(rows.length, "partition")}: ${summary}.`)),
-    list,
-    omittedRows(rows.length),
-    // A time is taken to lie before the offset.
-    !to.latest && repeatedNote(rows.map(({ info, shift }) => (shift >= 0 ? 0 : info.finished_count))),
+    ...offsetList(rows, isBound ? "up to " : "about "),
+    h("p.note", {}, to.since_unix_ms === undefined ? ESTIMATED : "Only the owners can look up the offsets of a time."),
+    !to.latest && repeatedNote(repeated),
   ];
 }
 
 /**
- * @param {number} shift NaN: unknown.
- * @param {Target} to
+ * What the owners have done with a request so far.
+ * @param {string} group
+ * @param {Filter} filter
+ * @param {OperatorResponse} response
+ * @param {PartitionInfo[]} undone For an undo, its partitions before it.
  */
-function effect(shift, to) {
-  if (Number.isNaN(shift)) return UNKNOWN;
-  if (shift === 0) return "no change";
+async function result(group, filter, response, undone) {
+  const cancelled = new Set(undone.filter((info) => undoRow(info).note).map(partitionName));
+  const partitions = await affectedBy(group, filter, response);
+  const rows = partitions.map((info) =>
+    cancelled.has(partitionName(info)) ? { info, note: "the reset is cancelled" } : resultRow(info, response),
+  );
 
-  // The coordinator does not know where a log starts.
-  return shift > 0
-    ? `skips ${count(shift, "record")}`
-    : `repeats ${to.earliest ? "up to " : ""}${count(-shift, "record")}`;
+  const isPending = rows.some(({ note }) => note === "pending");
+  const last = rows.length === 1 && !rows[0].note ? rows[0].info.offset_reset : undefined;
+  const isSkipped = last?.to.past !== undefined && shiftOf(rows[0]) !== 0;
+  const content = [
+    ...offsetList(rows, ""),
+    isSkipped && h("p", {}, last.kept ? "The record is kept as a dead letter." : "The record was not kept."),
+    repeatedNote(rows.map(({ info, note }) => (note ? 0 : (info.offset_reset?.cleared_count ?? 0)))),
+    h("p.note", {}, isPending ? "The next owners apply the rest, also if you close this dialog." : BY_OFFSETS),
+  ];
+  return { content, isPending };
+}
+
+/**
+ * @param {PartitionInfo} info
+ * @param {OperatorResponse} response
+ * @returns {Row}
+ */
+function resultRow(info, { request_id, index }) {
+  const last = info.offset_reset;
+  if (last?.request_id === request_id) return last.done ? { info, ...last.found } : { info, note: "pending" };
+
+  return { info, note: last && last.asked_revision > index ? "replaced by a later reset" : "pending" };
+}
+
+/**
+ * @param {string} group
+ * @param {Filter} filter
+ * @param {OperatorResponse} response
+ */
+async function affectedBy(group, filter, { moves }) {
+  const names = new Set(moves.map(partitionName));
+  const page = await call("Ownership/QueryGroup", { group, ...filter, limit: PARTITIONS_MAX });
+  if (page.next) throw new Error(`This group has more than ${number(PARTITIONS_MAX)} partitions. Use tenure offsets.`);
+
+  return page.partitions.filter((info) => !info.replaced && names.has(partitionName(info)));
+}
+
+/** @param {PartitionInfo} info */
+function filterOf({ partition }) {
+  return { topic: partition.topic_id, index: partition.index };
+}
+
+/**
+ * @param {Row[]} rows
+ * @param {string} qualifier Precedes each count.
+ */
+function offsetList(rows, qualifier) {
+  const list = table(
+    [
+      { title: "Partition", cell: (row) => partitionName(row.info) },
+      { title: "From", numeric: true, cell: (row) => !row.note && number(row.from) },
+      { title: "To", numeric: true, cell: (row) => !row.note && (row.place ?? number(row.to)) },
+      { title: "Effect", cell: (row) => effect([row], qualifier) },
+    ],
+    rows.slice(0, PREVIEW_ROWS_MAX),
+  );
+  const summary = `${count(rows.length, "partition")}: ${effect(rows, qualifier)}.`;
+  return [h("p", {}, h("strong", {}, summary)), list, omittedRows(rows.length)];
+}
+
+/**
+ * @param {Row[]} rows
+ * @param {string} qualifier
+ */
+function effect(rows, qualifier) {
+  /** @param {number} sign */
+  const total = (sign) => rows.reduce((sum, row) => sum + Math.max(0, sign * shiftOf(row) || 0), 0);
+  const notes = rows.map((row) => row.note ?? (Number.isNaN(shiftOf(row)) && UNKNOWN));
+  const parts = [
+    total(1) > 0 && `skips ${qualifier}${count(total(1), "offset")}`,
+    total(-1) > 0 && `repeats ${qualifier}${count(total(-1), "offset")}`,
+    ...new Set(notes),
+  ];
+  return parts.filter(Boolean).join("; ") || "no change";
+}
+
+/** @param {Row} row */
+function shiftOf({ from, to }) {
+  return (to ?? NaN) - (from ?? NaN);
 }

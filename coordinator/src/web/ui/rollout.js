@@ -32,7 +32,21 @@ export function rolloutCard(group, members, canOperate) {
     badge(isHalted ? { level: "problem", label: "Halted" } : { level: "notice", label: "In progress" }),
     isHalted && canOperate && actionButton(acceptRelease(group)),
   ];
-  return card("rollout", "Rollout", tools, h("div.sides", {}, side("new", fresh), side("settled", settled)));
+
+  // The errors of one new version must not be taken for those of another.
+  const versions = [...new Set(fresh.map(versionOf))];
+  const sides = versions.map((version) =>
+    side(
+      "new",
+      fresh.filter((member) => versionOf(member) === version),
+    ),
+  );
+  return card("rollout", "Rollout", tools, h("div.sides", {}, sides, side("settled", settled)));
+}
+
+/** @param {MemberInfo} member */
+function versionOf({ labels }) {
+  return labels.labels.find(({ name }) => /(^|\/)version$/.test(name))?.value;
 }
 
 /**
@@ -40,8 +54,7 @@ export function rolloutCard(group, members, canOperate) {
  * @param {MemberInfo[]} members
  */
 function side(status, members) {
-  const labels = members.flatMap((member) => member.labels.labels).filter(({ name }) => /(^|\/)version$/.test(name));
-  const versions = [...new Set(labels.map(({ value }) => value))].join(", ");
+  const versions = [...new Set(members.map(versionOf))].filter(Boolean).join(", ");
   const error = members.map(({ rollout }) => rollout?.last_error).find(Boolean);
   const figures = Object.entries(FIGURES).map(([name, of]) => [h("dt", {}, name), h("dd", {}, of(members))]);
 

@@ -62,7 +62,7 @@ fn reset_and_undo(OpenPage { browser, dev, source, .. }: &OpenPage) {
     browser.click("#partitions", "orders/0");
     browser.shows("#details dl", "End of log10");
     browser.click("#details", "Reset offset…");
-    browser.shows(".preview", "repeats up to 10 records");
+    browser.shows(".preview", "repeats up to 10 offsets");
     browser.fill("[name=to]", "offset");
     for (offset, error) in [("1798157577002", "beyond the end"), ("+3", "digits only")] {
         browser.fill("[name=offset]", offset);
@@ -71,7 +71,7 @@ fn reset_and_undo(OpenPage { browser, dev, source, .. }: &OpenPage) {
     }
 
     browser.fill("[name=offset]", "3");
-    browser.shows(".preview", "repeats 7 records");
+    browser.shows(".preview", "repeats about 7 offsets");
     browser.check_layouts("reset");
     browser.confirm("Reset offset", "test");
     browser.shows("#details dl", "from 10 to 3");
@@ -81,7 +81,9 @@ fn reset_and_undo(OpenPage { browser, dev, source, .. }: &OpenPage) {
     browser.click("#details", "Close");
 
     for (verb, result) in [("Reset offsets", "from 10 to 0"), ("Undo reset", "from 10 to 10")] {
-        browser.act("#title", verb);
+        // An undo is refused if its reset completes after the preview.
+        browser.click("#title", &format!("{verb}…"));
+        browser.confirm_with_result(verb, "test", "fewer records may be affected");
         browser.click("#partitions", "orders/0");
         browser.shows("#details dl", result);
         browser.click("#details", "Close");

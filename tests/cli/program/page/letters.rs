@@ -15,6 +15,54 @@ async fn bill(amount: Message<String>, tx: &mut Tx) -> Result<()> {
     Ok(())
 }
 
+/// Runs a service that rejects what is no amount, with that text as the reason.
+fn start_billing(pipeline: &Pipeline) -> tokio::runtime::Runtime {
+    let name = pipeline.name.as_str();
+    let lookup =
+        |key: &str| Some(pipeline.variables().into_iter().find(|(found, _)| *found == key)?.1);
+    let mut settings = Settings::from_variables(name, lookup).unwrap();
+    settings.report_records = true;
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    runtime
+        .spawn(Service::<Tx>::new(settings).on(name, bill).run_until(std::future::pending::<()>()));
+    runtime
+}
+
+#[test]
+fn discard_keeps_its_reason_and_names_it() {
+    let Some(browser) = Ui::start() else { return };
+    let Some(pipeline) = Database::postgres("").and_then(|db| Pipeline::new(db, 1)) else { return };
+    pipeline.db.sql("CREATE TABLE bills (cents bigint)");
+    pipeline.produce(0, &["\"void\"", "\"void\"", "\"void\"", "\"late\"", "\"1\""]);
+    let _runtime = start_billing(&pipeline);
+    pipeline.db.reaches(BILLS, "1");
+
+    browser.open(&format!("http://{}/#{}", pipeline.cluster.addresses()[0], pipeline.name));
+    browser.click("#letters", "Show letters");
+    browser.shows("#letter-list h3", "4 letters of all reasons");
+    assert!(!browser.text().contains(" stored, counted"), "the card has one total");
+    browser.value("document.querySelector('#letters tbody button').click()");
+    browser.shows("#letter-list h3", "3 letters with the reason");
+
+    browser.show(390, 900, "light");
+    let buttons = "[...document.querySelectorAll('#letter-list td button')]";
+    let are_on_screen = "every(one => one.getBoundingClientRect().right <= innerWidth)";
+    assert_eq!(browser.value(&format!("{buttons}.{are_on_screen}")), true);
+
+    browser.click("#letter-list tbody", "Discard…");
+    browser.confirm_with_result("Discard", "test", "Applied to 1 letter");
+    browser.shows("#letter-list h3", "2 letters with the reason");
+    browser.click("#letter-list .bar", "Discard…");
+    browser.shows("#action h2", "void");
+    browser.confirm_with_result("Discard", "test", "Applied to 2 letters");
+
+    assert_eq!(pipeline.db.sql("SELECT record_offset FROM tenure_dead_letter"), "3");
+    browser.shows("#events", "Discard letters  by web-ui: test");
+    browser.click("#letters", "All reasons");
+    browser.shows("#letter-list h3", "1 letter of all reasons");
+}
+
 #[test]
 fn skipped_record_is_retried_once_and_a_hostile_letter_stays_text() {
     let Some(browser) = Ui::start() else { return };
@@ -24,19 +72,13 @@ fn skipped_record_is_retried_once_and_a_hostile_letter_stays_text() {
     let hostile = format!("\"{MARKUP}\u{202e}{}\"", "x".repeat(70_000));
     pipeline.produce(0, &[&hostile, "\"1\"", "\"2\"", "\"3\""]);
 
-    let lookup =
-        |key: &str| Some(pipeline.variables().into_iter().find(|(found, _)| *found == key)?.1);
-    let mut settings = Settings::from_variables(name, lookup).unwrap();
-    settings.report_records = true;
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    runtime
-        .spawn(Service::<Tx>::new(settings).on(name, bill).run_until(std::future::pending::<()>()));
+    let _runtime = start_billing(&pipeline);
     pipeline.db.reaches(BILLS, "1");
 
     browser.open(&format!("http://{}/#{name}", pipeline.cluster.addresses()[0]));
     browser.click("main .diagnosis", "Skip…");
     browser.shows(".preview", "It is kept as a dead letter");
-    browser.confirm("Skip", "even amount");
+    browser.confirm_with_result("Skip", "even amount", "The record is kept as a dead letter");
     pipeline.db.reaches(BILLS, "1 3");
 
     browser.shows("#letters", "2 stored");

@@ -113,4 +113,13 @@ fn diagnosed_record_is_skipped_from_its_diagnosis() {
         listed["partitions"].as_array().unwrap().iter().any(|info| info["committed"] == 3)
     });
     browser.shows("#title [data-level=ok]", "Healthy");
+
+    // The filter and the list of members take the names that the page shows.
+    browser.fill("#partitions input", "nobody");
+    browser.has(0, "#partitions tbody tr");
+    browser.fill("#partitions input", "depot-7 (m-");
+    browser.has(3, "#partitions tbody tr");
+    browser.click("#partitions", "parcels/1");
+    browser.click("#details", "Move…");
+    browser.shows("[name=member]", "depot-7 (m-");
 }

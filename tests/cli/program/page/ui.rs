@@ -55,10 +55,17 @@ impl Ui {
         ));
     }
 
-    /// Confirms the open action dialog.
+    /// Confirms the open action dialog, and closes it.
     pub(super) fn confirm(&self, verb: &str, reason: &str) {
+        self.confirm_with_result(verb, reason, "");
+    }
+
+    /// The same, after the dialog has shown `result`.
+    pub(super) fn confirm_with_result(&self, verb: &str, reason: &str, result: &str) {
         self.fill("[name=reason]", reason);
         self.click("#action", verb);
+        self.shows("#result", result);
+        self.click("#action", "Close");
         self.has(0, "#action[open]");
     }
 

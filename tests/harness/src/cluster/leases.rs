@@ -74,7 +74,7 @@ pub async fn evict(
             request_id: unique_name("evict"),
             reason: "test".to_owned(),
             actor: "test".to_owned(),
-            dry_run: false,
+            ..Default::default()
         };
         let request = &v1::EvictRequest {
             context: Some(context),

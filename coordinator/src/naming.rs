@@ -1,10 +1,11 @@
-//! Partitions, findings and commands as operators read them. The state knows topics only by their IDs.
+//! Partitions, members, findings and commands as operators read them. The state knows topics only by their IDs.
 
 use std::borrow::Cow;
 
 use tenure_core::State;
 use tenure_core::opinion::{Finding, Outcome, Symptom, Trial, Verdict};
-use tenure_model::{GroupId, MemberId, Partition, TopicId};
+use tenure_core::state::{Group, Member};
+use tenure_model::{GroupId, LabelName, MemberId, Partition, TopicId};
 
 /// Characters of a topic id.
 const TOPIC_ID_CHARS: usize = 22;
@@ -21,6 +22,47 @@ pub(crate) fn partition_name(state: &State, group: &GroupId, partition: Partitio
 pub(crate) fn short_id(member: &MemberId) -> Option<&str> {
     let digits = member.as_str().strip_prefix("m-")?.get(..16)?;
     digits.bytes().all(|digit| digit.is_ascii_hexdigit()).then(|| &member.as_str()[..6])
+}
+
+/// A member by its name and version: `ann (version 2)`, or `host:4242 (m-4b0c, version 2)` if its ID is generated.
+pub(crate) fn member_name(group: &Group, id: &MemberId) -> String {
+    let Some(member) = group.members.get(id) else { return id.to_string() };
+    let client = &member.client;
+
+    match (short_id(id).filter(|_| !client.is_empty()), version_of(member)) {
+        (Some(short), Some(version)) => format!("{client} ({short}, version {version})"),
+        (Some(short), None) => format!("{client} ({short})"),
+        (None, Some(version)) => format!("{id} (version {version})"),
+        (None, None) => id.to_string(),
+    }
+}
+
+pub(crate) fn version_of(member: &Member) -> Option<&str> {
+    member.labels.iter().find(|(name, _)| is_version(name)).map(|(_, value)| value.as_str())
+}
+
+/// Whether the label is `version`, or one like `app.kubernetes.io/version`.
+pub(crate) fn is_version(label: &LabelName) -> bool {
+    label.as_str().rsplit('/').next() == Some("version")
+}
+
+/// `text` with the names of the group's members in place of their generated IDs. Commands, in backticks, keep the IDs.
+pub(crate) fn with_member_names(group: &Group, text: &str) -> String {
+    let ends_word = |char: char| !char.is_ascii_alphanumeric() && char != '-';
+    let mut named = String::new();
+    let mut is_command = false;
+
+    for part in text.split_inclusive(ends_word) {
+        let word = part.trim_end_matches(ends_word);
+        let id =
+            (!is_command && word.starts_with("m-")).then(|| MemberId::new(word).ok()).flatten();
+        let name = id.map(|id| member_name(group, &id)).filter(|name| !name.starts_with(word));
+
+        named += name.as_deref().unwrap_or(word);
+        named += &part[word.len()..];
+        is_command ^= part.ends_with('`');
+    }
+    named
 }
 
 /// `text` with the names of the group's topics in place of their ids, wherever a partition is named.

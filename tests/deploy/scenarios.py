@@ -96,7 +96,7 @@ def deploy_release(shop, version, field):
 def deploy_bad_release(shop: Namespace) -> None:
     """Returns when its first member is drained, and the others have stored its orders."""
     deploy_release(shop, "bad", "absent")
-    shop.repeat("kubectl exec tenure-0 -- tenure why billing | grep 'is drained.*version=bad'")
+    shop.repeat("kubectl exec tenure-0 -- tenure why billing | grep -qz 'version bad.*is drained'")
     shop.audit()
 
 
@@ -118,7 +118,7 @@ def bad_rollout_is_rolled_back_without_a_restart(shop: Namespace) -> None:
 def hanging_rollout_halts_and_its_rollback_completes(shop: Namespace) -> None:
     old = settled_service(shop, replicas=2)
     deploy_release(shop, "hangs", 'order + __import__("time").sleep(3600)')
-    shop.repeat("kubectl exec tenure-0 -- tenure why billing | grep 'calls hung.*version=hangs'")
+    shop.repeat("kubectl exec tenure-0 -- tenure why billing | grep -qz 'version hangs.*calls hung'")
     shop.audit()
 
     # This outlasts minReadySeconds.

@@ -135,7 +135,11 @@ fn hand_over<X: Transaction>(fallback: Fallback) {
 
     group.send(&["order", "refund", "note", "order"]);
     let why = group.pipeline.why_shows("lift the pin");
-    assert!(why.contains(r#"(old) has no handler for field "type" = "refund", which"#), "{why}");
+    assert!(
+        why.contains("old (m-")
+            && why.contains(r#") has no handler for field "type" = "refund", which"#),
+        "{why}"
+    );
     group.handles(&[0]);
 
     group.pipeline.operate("unpin @ @/0");

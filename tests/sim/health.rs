@@ -67,8 +67,8 @@ fn bad_release_is_drained_within_45_s_and_stops_no_old_pod() {
                 && facts.verdict_count == 2
                 && facts.old_stopped_count + facts.stalled_count == 0
                 && facts.letter_count <= 30
-                && says(facts, "its last error: ")
-                && says(facts, "m03 has version=2, and m00 has version=1")
+                && says(facts, "m03 (version 2) fails with ")
+                && says(facts, "roll back version 2")
                 && !offers_skip(facts)
         });
     }

@@ -9,6 +9,7 @@ use tenure_proto::v1;
 use crate::client::lookup::unknown_member;
 use crate::client::{Cluster, Ownership, QueryArgs, metadata};
 use crate::error::Failure;
+use crate::render::diagnosis::diagnosis_text;
 use crate::render::letters::stored_line;
 use crate::render::refresh::repeat;
 use crate::render::tables::{
@@ -144,7 +145,7 @@ async fn show_describe(args: &GroupArgs) -> Result<(), Failure> {
             line(format_args!("co-partitioned: {}", together.join(", ")));
         }
         if let Some(found) = response.diagnosis.as_ref().filter(|found| !found.passes) {
-            line(format_args!("problem: {}\nnext: {}", shown(&found.cause), shown(&found.next)));
+            line(format_args!("problem: {}", diagnosis_text(found)));
         }
         if let Some(letters) = summary.dead_letters.as_ref().filter(|letters| letters.count > 0) {
             let v1::DeadLetters { count, last_record, last_reason, last_ago_ms, .. } = letters;

@@ -12,6 +12,7 @@ use crate::client::problems::{self, Problem};
 use crate::client::survey::Survey;
 use crate::client::{Cluster, Ownership, QueryArgs};
 use crate::error::Failure;
+use crate::render::diagnosis::diagnosis_text;
 use crate::render::history::{grant_json, grants_table};
 use crate::render::letters::{stored_json, stored_line};
 use crate::render::metadata::Metadata;
@@ -106,9 +107,7 @@ async fn diagnose(args: &WhyArgs) -> Result<Verdict, Failure> {
 impl Evidence {
     fn print_verdict(&self, subject: &str) {
         match &self.diagnosis {
-            Some(found) => {
-                line(format_args!("{}\nnext: {}", shown(&found.cause), shown(&found.next)))
-            }
+            Some(found) => line(diagnosis_text(found)),
             None if self.is_known => {
                 let next = self.next.as_deref().unwrap_or("nothing");
                 line(format_args!("nothing is wrong with {subject}\nnext: {}", shown(next)))
@@ -202,7 +201,7 @@ async fn of_cluster(cluster: &Cluster) -> Result<Verdict, Failure> {
 /// The cause and the next step, unless the group is known to be healthy.
 fn group_verdict(group: &v1::GroupSummary) -> Option<String> {
     match &group.diagnosis {
-        Some(found) => Some(format!("{}\nnext: {}", shown(&found.cause), shown(&found.next))),
+        Some(found) => Some(diagnosis_text(found)),
         None if group.health() == v1::Health::Healthy => None,
         None => group.not_advancing.is_none().then(|| UNKNOWN.to_owned()),
     }

@@ -1,5 +1,6 @@
 //! Printing: tables for people, JSON and YAML for programs.
 
+pub(crate) mod diagnosis;
 pub(crate) mod history;
 pub(crate) mod intents;
 pub(crate) mod letters;

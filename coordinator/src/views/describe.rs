@@ -69,7 +69,7 @@ fn summary(known: Known<'_>, lags: &Lags<'_>, verdict: Option<&Diagnosis>) -> v1
             reason: fence.reason.clone(),
             missing: count(group.partitions.values().filter(|state| !group.is_shut(state)).count()),
         }),
-        diagnosis: verdict.map(Diagnosis::to_wire),
+        diagnosis: verdict.map(|found| found.to_wire(group)),
         health: health(verdict).into(),
         no_progress_ms: known.longest_wait_ms(),
         dead_letters: known.dead_letters(),
@@ -147,7 +147,7 @@ pub(super) fn describe_partition(
     let Known { state, id, group, heard } = known;
     let mut info = partition_info(id, group, partition, found, heard);
     info.offset_reset = found.offset_reset.as_deref().map(|reset| reset_info(state, id, reset));
-    info.diagnosis = diagnosis.map(Diagnosis::to_wire);
+    info.diagnosis = diagnosis.map(|one| one.to_wire(group));
     info.health = health(diagnosis).into();
     if diagnosis.is_some() {
         let held = known.held(partition, found);
@@ -216,7 +216,7 @@ fn overview(
         members: members
             .into_iter()
             .map(|(info, diagnosis)| v1::MemberInfo {
-                diagnosis: diagnosis.map(|found| found.to_wire()),
+                diagnosis: diagnosis.map(|found| found.to_wire(group)),
                 ..info
             })
             .collect(),
@@ -224,7 +224,7 @@ fn overview(
         topics: topics.collect(),
         revision: state.applied.0,
         target_epoch: group.target_epoch.0,
-        diagnosis: gravest.map(|found| found.to_wire()),
+        diagnosis: gravest.map(|found| found.to_wire(group)),
         intents: intents.collect(),
     }
 }

@@ -17,7 +17,7 @@ use super::crashes::crashing_record;
 use super::heard::{Heard, committed};
 use super::operations::target_text;
 use super::wire::count;
-use crate::naming::{partition_name, with_topic_names};
+use crate::naming::{member_name, partition_name, with_member_names, with_topic_names};
 
 mod backlog;
 mod bottleneck;
@@ -55,7 +55,9 @@ pub(super) struct Diagnosis {
     problem: Problem,
     /// Orders diagnoses of the same problem: the largest comes first.
     rank: Reverse<u64>,
+    /// The conclusion, and then each piece of evidence on its own line.
     cause: String,
+    /// One step, and then each alternative on its own line.
     next: String,
     /// The name of the partition that it concerns; empty: no single one.
     partition: String,
@@ -84,11 +86,19 @@ impl Diagnosis {
         self.problem as u64
     }
 
-    pub(super) fn to_wire(&self) -> v1::Diagnosis {
+    pub(super) fn to_wire(&self, group: &Group) -> v1::Diagnosis {
+        let cause = with_member_names(group, &self.cause);
+        let next = with_member_names(group, &self.next);
+        let lines = |text: &str| {
+            if text.contains('\n') { text.lines().map(str::to_owned).collect() } else { Vec::new() }
+        };
+
         v1::Diagnosis {
             problem: self.problem.as_str().to_owned(),
-            cause: self.cause.clone(),
-            next: self.next.clone(),
+            cause: cause.replace('\n', "; "),
+            next: next.replace('\n', "; "),
+            cause_lines: lines(&cause),
+            next_lines: lines(&next),
             passes: self.passes(),
             partition: self.partition.clone(),
             skip_offset: self.record.filter(|(_, skip)| *skip).map(|(record, _)| record.get()),
@@ -113,7 +123,7 @@ impl Known<'_> {
                 Problem::DiskFull,
                 "the disk of the raft leader is nearly full: offsets and new members are refused"
                     .to_owned(),
-                "free disk space there, and writes resume automatically; `tenure cluster` shows the leader",
+                "free disk space there, and writes resume automatically\n`tenure cluster` shows the leader",
             ));
         }
         let Some(halt) = &self.group.halt else {
@@ -226,11 +236,11 @@ impl Known<'_> {
         let mut diagnosis = self.with_lost_owners(name, partition, found, diagnosis)?;
         if let Some(reset) = found.offset_reset.as_ref().filter(|reset| reset.is_pending()) {
             diagnosis.cause += &match reset.shift {
-                Some(shift) => format!("; its next owner shifts its offset by {shift}"),
-                None => format!("; its next owner resets its offset to {}", target_text(reset.to)),
+                Some(shift) => format!("\nits next owner shifts its offset by {shift}"),
+                None => format!("\nits next owner resets its offset to {}", target_text(reset.to)),
             };
             diagnosis.next +=
-                &format!("; {} cancels the reset", self.change("offsets undo", Some(name), &[]));
+                &format!("\n{} cancels the reset", self.change("offsets undo", Some(name), &[]));
         }
         Some(diagnosis)
     }
@@ -246,8 +256,8 @@ impl Known<'_> {
         match (diagnosis, self.of_lost_owners(name, partition, found)) {
             // The last replica has exited too, so a pause would protect no member.
             (Some(mut empty), Some(lost)) if empty.problem == Problem::NoMembers => {
-                empty.cause = format!("{}; {}", empty.cause, lost.cause);
-                empty.next += "; check why the processes of those owners exited";
+                empty.cause = format!("{}\n{}", empty.cause, lost.cause);
+                empty.next += "\ncheck why the processes of those owners exited";
                 Some(empty)
             }
             (diagnosis, lost) => diagnosis.into_iter().chain(lost).min(),
@@ -267,7 +277,7 @@ impl Known<'_> {
             Problem::OwnersLost,
             format!("{name} has lost {OWNERS_LOST} owners in a row: {lost}{suspect}"),
             format!(
-                "{undo}check why their processes exited; if a record of this partition crashes them, {} protects the other members; a crash also affects the other partitions of its process; without another loss, this report ends within {} minutes",
+                "{undo}check why their processes exited\nif a record of this partition crashes them, {} protects the other members\na crash also affects the other partitions of its process\nwithout another loss, this report ends within {} minutes",
                 self.change("pause", Some(name), &[]),
                 OWNERS_LOST_TOLD_MS / 60_000
             ),
@@ -315,11 +325,11 @@ impl Known<'_> {
                     Some((suspect, undo)) => (suspect, undo + "then"),
                     None => (
                         suspects(group, found, self.may_have_had_due_records()),
-                        "check why their processes exited; after the fix,".to_owned(),
+                        "check why their processes exited\nafter the fix,".to_owned(),
                     ),
                 };
                 let lift = self.lift(&pause);
-                let next = format!("{step} run {lift}; the next retry is in {}", seconds(again));
+                let next = format!("{step} run {lift}\nthe next retry is in {}", seconds(again));
                 return diagnosis(Problem::Quarantined, intent.reason.clone() + &suspect, next);
             }
             let why = format!("it is paused{}", self.by(&pause));
@@ -360,11 +370,11 @@ impl Known<'_> {
         if let Some(bisection) = group.bisection.as_ref().filter(|_| group.is_withheld(partition)) {
             let (on_trial, withheld) = (bisection.on_trial.len(), bisection.withheld.len());
             let why = format!(
-                "it is withheld to find the partition that crashes members; {on_trial} of {} suspects are granted",
+                "it is withheld to find the partition that crashes members\n{on_trial} of {} suspects are granted",
                 on_trial + withheld
             );
             let next = format!(
-                "check why their processes exited; it is granted again once the others have run for {}",
+                "check why their processes exited\nit is granted again once the others have run for {}",
                 seconds(bisection.trial_ms)
             );
             return diagnosis(Problem::Quarantined, why, next);
@@ -476,12 +486,8 @@ impl Known<'_> {
         Diagnosis::new(Problem::AllFull, why, format!("start another member, or {next}"))
     }
 
-    /// A member's name; with its host and process if the name is generated.
     fn who(&self, name: &MemberId) -> String {
-        match self.group.members.get(name).filter(|_| name.as_str().starts_with("m-")) {
-            Some(Member { client, .. }) if !client.is_empty() => format!("{name} ({client})"),
-            Some(_) | None => name.to_string(),
-        }
+        member_name(self.group, name)
     }
 
     /// Who made an intent, and why.
@@ -522,15 +528,15 @@ fn suspects(group: &Group, found: &PartitionState, may_be_stored: bool) -> Strin
     let record = crashing_record(group, found).filter(|_| group.settings.home == Home::Sink);
     let of_topic = match (record, first_unprocessed(found)) {
         (Some(offset), _) => format!(
-            "; the cause is the record at offset {offset} if the members run a `Service`, and otherwise any record from there on"
+            "\nthe cause is the record at offset {offset} if the members run a `Service`, and otherwise any record from there on"
         ),
         (None, Some(offset)) => format!(
-            "; the cause may be any record from offset {offset} on, so do not skip before you have found it"
+            "\nthe cause may be any record from offset {offset} on, so do not skip before you have found it"
         ),
         (None, None) => return String::new(),
     };
 
-    let stored = "; but if a deferred record or a retried letter was due at the crashes, that is the likelier cause";
+    let stored = "\nbut if a deferred record or a retried letter was due at the crashes, that is the likelier cause";
     if may_be_stored { of_topic + stored } else { of_topic }
 }
 

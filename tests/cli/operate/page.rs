@@ -29,7 +29,15 @@ fn rows() -> Vec<Vec<String>> {
     .collect()
 }
 
-/// Asks until the first two lines of an answer are those that the page has for `fault`.
+/// The cause and the next step of a diagnosis, each with the items of its list.
+fn cause_and_next(text: &str) -> [String; 2] {
+    let diagnosis = text.split("\n\n").next().unwrap_or("").replace("\n  - ", "; ");
+    let mut lines = diagnosis.lines();
+    let [cause, next, evidence] = [(); 3].map(|()| lines.next().unwrap_or(""));
+    [cause.to_owned() + evidence.strip_prefix("evidence:").unwrap_or(""), next.to_owned()]
+}
+
+/// Asks until the cause and the next step of an answer are those that the page has for `fault`.
 pub(crate) fn says(fault: &str, mut ask: impl FnMut() -> Output) {
     let row = rows().into_iter().find(|row| row[0] == format!("`{fault}`"));
     let Some([_, cause, next]) = row.as_deref() else {
@@ -39,9 +47,8 @@ pub(crate) fn says(fault: &str, mut ask: impl FnMut() -> Output) {
     let is_said = happens(|| {
         let output = ask();
         text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        let mut lines = text.lines();
-        let found = [lines.next().unwrap_or(""), lines.next().unwrap_or("")];
-        fits(cause, found[0]) && fits(&format!("next: {next}"), found[1])
+        let found = cause_and_next(&text);
+        fits(cause, &found[0]) && fits(&format!("next: {next}"), &found[1])
     });
     assert!(is_said, "{cause}\nnext: {next}\n\nis not said:\n{text}");
 }

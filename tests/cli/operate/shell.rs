@@ -52,10 +52,11 @@ impl OperatedGroup {
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
-    /// The commands in the `next:` line of `tenure why GROUP SUBJECT`.
+    /// The commands in the next step, and its alternatives, of `tenure why GROUP SUBJECT`.
     pub(crate) fn next_commands(&self, subject: &str) -> Vec<String> {
         let text =
             String::from_utf8(self.shell(&format!("tenure why $G {subject}")).stdout).unwrap();
+        let text = text.replace("\n  - ", "; ");
         let next = text.lines().find_map(|line| line.strip_prefix("next: ")).unwrap_or_default();
         next.split('`').filter(|part| part.starts_with("tenure ")).map(str::to_owned).collect()
     }

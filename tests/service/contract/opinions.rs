@@ -69,7 +69,7 @@ fn drain(driver: Driver, healthy_count: usize, lease: &[(&str, &str)]) -> Option
     let elapsed = started.elapsed();
 
     let why = pipeline.why_shows("is drained: it failed records");
-    assert!(why.contains("has version=2, and") && !why.contains("offsets skip"), "{why}");
+    assert!(why.contains(", version 2)") && !why.contains("offsets skip"), "{why}");
     let by_client_name = pipeline.why("@ version=2");
     assert!(by_client_name.contains("is drained: it failed records"), "{by_client_name}");
 

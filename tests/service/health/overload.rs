@@ -66,7 +66,8 @@ pub(super) fn deferrals_and_a_pause(incident: &Incident) {
 
     pipeline.produce(0, &["1"; 150]);
     pipeline.why_shows("150 records in a row");
-    pipeline.why_shows("150 rows wait for a retry; the last reason: the provider is down");
+    let why = pipeline.why_shows("150 rows wait for a retry");
+    assert!(why.contains("\n  - the last reason: the provider is down"), "{why}");
     eventually(alerts, |fired| fired.contains("TenureDeferralFlood"));
 
     // The rows of a paused partition are not overdue, although the group runs.

@@ -15,10 +15,10 @@ use crate::naming::partition_name;
 const CATCH_UP_MS_MAX: u64 = 3_600_000;
 
 /// The ways to run more than one call at a time, each with what it requires of the handler.
-const MORE_THAN_ONE_CALL: &str = "add members, whose handlers must tolerate other processes; \
-    or use a batch handler, which takes many records in one call; \
-    or move slow calls to a `before` step, which runs outside the transaction, is not fenced and may repeat; \
-    or run keys in parallel with `parallel_keys`, if the handler is thread-safe and locks the rows that keys share; \
+const MORE_THAN_ONE_CALL: &str = "add members, whose handlers must tolerate other processes\n\
+    or use a batch handler, which takes many records in one call\n\
+    or move slow calls to a `before` step, which runs outside the transaction, is not fenced and may repeat\n\
+    or run keys in parallel with `parallel_keys`, if the handler is thread-safe and locks the rows that keys share\n\
     or run partitions in parallel with TENURE_ONE_AT_A_TIME=off or a Spring listener's `concurrency`, \
     if the handler is thread-safe and locks the rows that partitions share";
 
@@ -39,16 +39,16 @@ impl Known<'_> {
             advice = remedy;
         } else if bottleneck == Bottleneck::Turn {
             cause += &evidence;
-            advice = format!("wait; or {remedy}");
+            advice = format!("wait\nor {remedy}");
         }
 
         if status.work.as_ref().is_some_and(|work| work.waits_for_commits) {
-            cause += "; it commits each message separately, and mostly waits for those commits";
-            advice += "; a batch handler or queued writes save commits";
+            cause += "\nit commits each message separately, and mostly waits for those commits";
+            advice += "\na batch handler or queued writes save commits";
         }
 
         let partitions = self.query("partitions", None);
-        let next = format!("{advice}; {partitions} shows the lag of each partition");
+        let next = format!("{advice}\n{partitions} shows the lag of each partition");
         Some(Diagnosis {
             rank: Reverse(records),
             partition: name,
@@ -68,31 +68,31 @@ impl Known<'_> {
             connection_limit(status.work.as_ref().and_then(|work| work.slow_batches));
         match bottleneck {
             Bottleneck::SlowMember(slowness) => (
-                format!("; this member is slow: a record takes {}, against {} on other members", duration(slowness.own_us), duration(slowness.typical_us)),
-                format!("check its release, its host and its limits; {} moves its partitions", self.change("drain", Some(member.as_str()), &[])),
+                format!("\nthis member is slow: a record takes {}, against {} on other members", duration(slowness.own_us), duration(slowness.typical_us)),
+                format!("check its release, its host and its limits\n{} moves its partitions", self.change("drain", Some(member.as_str()), &[])),
             ),
             Bottleneck::HotPartition => (
-                format!("; {name} is a hot partition"),
+                format!("\n{name} is a hot partition"),
                 format!("speed up the handler of {member}, set or raise its `parallel_keys`, or use a batch handler or a `before` step: more members cannot share one partition"),
             ),
             Bottleneck::Processor { percent } => (
-                format!("; its process is full: it uses {percent}% of a processor"),
+                format!("\nits process is full: it uses {percent}% of a processor"),
                 "add members, or reduce the processor time of the handler".to_owned(),
             ),
             Bottleneck::Turn => (
-                "; it runs one call at a time, and its partitions wait for their turn".to_owned(),
+                "\nit runs one call at a time, and its partitions wait for their turn".to_owned(),
                 MORE_THAN_ONE_CALL.to_owned(),
             ),
             Bottleneck::BeforeSteps { record_us } => (
-                format!("; its `before` steps wait: a record takes {}", duration(record_us)),
-                "raise their concurrency, or add members; steps of one key never overlap".to_owned(),
+                format!("\nits `before` steps wait: a record takes {}", duration(record_us)),
+                "raise their concurrency, or add members\nsteps of one key never overlap".to_owned(),
             ),
             Bottleneck::Handlers { record_us } => (
-                format!("; its handlers wait: a record takes {}, and {name} is in a handler most of the time", duration(record_us)),
+                format!("\nits handlers wait: a record takes {}, and {name} is in a handler most of the time", duration(record_us)),
                 "set or raise `parallel_keys`, move slow calls to a `before` step, or use a batch handler: more members cannot share one partition".to_owned(),
             ),
             Bottleneck::OutsideHandlers { occupied_percent } => (
-                format!("; {name} is in a handler only {occupied_percent}% of the time{limit}"),
+                format!("\n{name} is in a handler only {occupied_percent}% of the time{limit}"),
                 format!("if the database and Kafka keep up, the process is full: add members{raise}"),
             ),
             Bottleneck::Unknown => (limit, format!("check the handler and the sinks of {member}, or add members{raise}")),

@@ -29,7 +29,7 @@ impl Known<'_> {
                 format!(
                     "the connection of {who} to the coordinator has broken {all} times in {window}"
                 ),
-                "nothing if a proxy limits the age of connections; otherwise check the network",
+                "nothing if a proxy limits the age of connections\notherwise check the network",
             )
         })
     }

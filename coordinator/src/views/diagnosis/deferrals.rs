@@ -36,13 +36,13 @@ impl Known<'_> {
 
         let reason = match deferrals.last_reason.as_str() {
             "" => String::new(),
-            reason => format!("; the last reason: {reason}"),
+            reason => format!("\nthe last reason: {reason}"),
         };
         Some(Diagnosis::new(
             Problem::DeferralFlood,
-            format!("{counts}; {pending} rows wait for a retry{reason}"),
+            format!("{counts}\n{pending} rows wait for a retry{reason}"),
             format!(
-                "fix what the handler waits for, or stop the group with {}; `tenure letters list --deferred` shows the rows",
+                "fix what the handler waits for, or stop the group with {}\n`tenure letters list --deferred` shows the rows",
                 self.change("pause", None, &[])
             ),
         ))

@@ -35,7 +35,7 @@ impl Known<'_> {
             return Some(Diagnosis::new(
                 Problem::SinkUnreachable,
                 format!("{name} is not running: no member can use the sink {sink}: {error}"),
-                format!("fix the sink {sink}; {retry}"),
+                format!("fix the sink {sink}\n{retry}"),
             ));
         }
 
@@ -47,7 +47,7 @@ impl Known<'_> {
             None => Some(Diagnosis::new(
                 Problem::AcquireFails,
                 format!("{name} is not running: attempt {count} to acquire it failed: {error}"),
-                format!("fix the cause of the error; {retry}"),
+                format!("fix the cause of the error\n{retry}"),
             )),
         }
     }
@@ -87,7 +87,8 @@ impl Known<'_> {
         let is_one_key =
             problem == Problem::HandlerFails && held.is_some_and(|held| held.blocked().is_some());
         let state = if is_one_key { "has a blocked key" } else { "is not running" };
-        let cause = format!("{name} {state}: {what}: {error}");
+        let symptom = format!("{name} {state}");
+        let failure = format!("{what}: {error}");
 
         let (record, is_plausible) = match fault {
             Fault::Handler { record: Some(record) } => (record, true),
@@ -96,14 +97,22 @@ impl Known<'_> {
             | Fault::Sink
             | Fault::Source
             | Fault::LogDiverged(_) => {
-                return Diagnosis::new(problem, cause, format!("{fix}; {retry}"));
+                return Diagnosis::new(
+                    problem,
+                    format!("{symptom}: {failure}"),
+                    format!("{fix}\n{retry}"),
+                );
             }
         };
-        let Blame { evidence, fix, may_skip } =
+        let Blame { conclusion, evidence, fix, may_skip } =
             self.blame(name, partition, record, fix, is_plausible);
+        let cause = match conclusion {
+            Some(conclusion) => format!("{symptom}, and {conclusion}: {failure}{evidence}"),
+            None => format!("{symptom}: {failure}{evidence}"),
+        };
         Diagnosis {
             record: Some((record, may_skip)),
-            ..Diagnosis::new(problem, cause + &evidence, format!("{fix}; {retry}"))
+            ..Diagnosis::new(problem, cause, format!("{fix}\n{retry}"))
         }
     }
 

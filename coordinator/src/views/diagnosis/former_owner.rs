@@ -47,7 +47,7 @@ impl Known<'_> {
         if is_paused && diagnosis.problem > Problem::PauseUnconfirmed {
             let fence = self.change("fence", None, &[("--sink", "NAME=URL")]);
             let next = format!(
-                "wait for a member to register a new epoch; without members, start one or run {fence}"
+                "wait for a member to register a new epoch\nwithout members, start one or run {fence}"
             );
             let cause = format!("{name} is paused, but {WARNING}");
             return Diagnosis::new(Problem::PauseUnconfirmed, cause, next);
@@ -57,7 +57,7 @@ impl Known<'_> {
             || group.is_fenced()
             || matches!(diagnosis.problem, Problem::NoMembers | Problem::NoSubscriber)
         {
-            diagnosis.cause += &format!("; {WARNING}");
+            diagnosis.cause += &format!("\n{WARNING}");
         }
         diagnosis
     }

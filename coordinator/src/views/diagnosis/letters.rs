@@ -47,8 +47,8 @@ impl Known<'_> {
         (was_due && !is_read_again).then(|| {
             let undo = self.change("letters undo", None, &[("--id", &record.id)]);
             (
-                format!("; the cause is probably the stored record {}, from offset {offset}, which is due", record.id),
-                format!("{undo} turns it into a dead letter, and deletes nothing; "),
+                format!("\nthe cause is probably the stored record {}, from offset {offset}, which is due", record.id),
+                format!("{undo} turns it into a dead letter, and deletes nothing\n"),
             )
         })
     }
@@ -73,9 +73,9 @@ impl Known<'_> {
 
         let place = if stored.in_topic { "Kafka" } else { "the database" };
         let expiry = stored.expires_in_ms.map(|ms| match ms / 60_000 {
-            0 => format!("; retention may remove the oldest in {}", seconds(ms)),
+            0 => format!("\nretention may remove the oldest in {}", seconds(ms)),
             minutes => format!(
-                "; retention may remove the oldest in {} h {} min",
+                "\nretention may remove the oldest in {} h {} min",
                 minutes / 60,
                 minutes % 60
             ),
@@ -88,7 +88,7 @@ impl Known<'_> {
                 expiry.unwrap_or_default()
             ),
             format!(
-                "{}{} shows the reasons; fix them and retry, or discard",
+                "{}{} shows the reasons\nfix them and retry, or discard",
                 read_advice(stored),
                 self.query("letters list", None)
             ),
@@ -105,7 +105,7 @@ impl Known<'_> {
                 seconds(stored.retry_ms)
             ),
             format!(
-                "wait for the call's deadline, which makes a new letter of it; or restart that member, and pass the oldest letters with {discard}"
+                "wait for the call's deadline, which makes a new letter of it\nor restart that member, and pass the oldest letters with {discard}"
             ),
         ))
     }
@@ -123,7 +123,7 @@ impl Known<'_> {
             Problem::LettersRemoved,
             cause,
             format!(
-                "find their records in the members' logs, and check the topic's retention; {}{retry}, or a discard, ends this report",
+                "find their records in the members' logs, and check the topic's retention\n{}{retry}, or a discard, ends this report",
                 read_advice(stored)
             ),
         ))
@@ -152,7 +152,7 @@ impl Known<'_> {
 
 const fn read_advice(stored: v1::StoredLetters) -> &'static str {
     if stored.is_upper_bound {
-        "allow the service READ on the dead-letter topic; then "
+        "allow the service READ on the dead-letter topic\nthen "
     } else {
         ""
     }

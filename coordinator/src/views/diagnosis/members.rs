@@ -54,7 +54,7 @@ impl Known<'_> {
             format!(
                 "{name} has reached the limit of {SUBSCRIPTION_TOPICS_MAX} topics, so further topics of its patterns are not read"
             ),
-            "divide the topics among several groups, or delete unused ones; its log names those that it skips",
+            "divide the topics among several groups, or delete unused ones\nits log names those that it skips",
         ))
     }
 
@@ -67,7 +67,7 @@ impl Known<'_> {
         let connection = self.of_connection(name);
         let mut backlog = self.of_backlog(name);
         if let (Some(backlog), Some(connection)) = (&mut backlog, &connection) {
-            backlog.cause += &format!("; {}", connection.cause);
+            backlog.cause += &format!("\n{}", connection.cause);
         }
         let absorbed = self.of_absorbed_errors(name);
         [self.of_membership(name, member), absorbed, backlog, connection]
@@ -81,7 +81,7 @@ impl Known<'_> {
         if member.absence.is_some() {
             let wait = self.until(&Deadline::Return(name.clone())).unwrap_or_default();
             let cause =
-                format!("the process of {name} has exited; its partitions are reserved for {wait}");
+                format!("the process of {name} has exited\nits partitions are reserved for {wait}");
             return Some(Diagnosis::new(Problem::MemberAway, cause, "restart it, or wait"));
         }
         if let Some(silent) = self.of_silent(name) {
@@ -171,14 +171,14 @@ impl Known<'_> {
             return Some(Diagnosis::new(
                 Problem::SourceUnreachable,
                 format!("{name} has lost its connection to Kafka: {}", status.setup_error),
-                "fix the brokers or this member's route to them; it gets its partitions back when it recovers",
+                "fix the brokers or this member's route to them\nit gets its partitions back when it recovers",
             ));
         }
         if !status.setup_error.is_empty() {
             return Some(Diagnosis::new(
                 Problem::SetupFails,
                 format!("{name} cannot use its source or a sink: {}", status.setup_error),
-                "fix the cause of the error; the member retries automatically, and needs a restart only if you change its settings",
+                "fix the cause of the error\nthe member retries automatically, and needs a restart only if you change its settings",
             ));
         }
 
@@ -190,7 +190,7 @@ impl Known<'_> {
             format!(
                 "new members keep exiting right after their first grant, so {name} takes no partitions from healthy members for {wait}"
             ),
-            format!("check why their processes exited; after the fix, wait or run {rebalance}"),
+            format!("check why their processes exited\nafter the fix, wait or run {rebalance}"),
         ))
     }
 
@@ -205,7 +205,7 @@ impl Known<'_> {
             format!(
                 "members disagree on the ID of topic {topic}: {name} reports {reported}, and {other} does not"
             ),
-            "if the topic was recreated, wait until all members report the new ID; otherwise check that they use the same Kafka cluster",
+            "if the topic was recreated, wait until all members report the new ID\notherwise check that they use the same Kafka cluster",
         ))
     }
 
@@ -248,7 +248,7 @@ impl Known<'_> {
         Some(Diagnosis::new(
             Problem::MemberSilent,
             format!(
-                "no heartbeat from {name}; its lease expires in {wait} and its partitions will be reassigned"
+                "no heartbeat from {name}\nits lease expires in {wait} and its partitions will be reassigned"
             ),
             format!("check the process of {name} and its connection to the coordinators"),
         ))

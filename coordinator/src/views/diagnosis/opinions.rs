@@ -1,17 +1,19 @@
 //! Tells a bad record, a bad member and a shared outage apart.
 
-use tenure_core::opinion::{Outcome, Verdict};
+use tenure_core::opinion::{Outcome, Symptom, Verdict};
 use tenure_core::state::Member;
 use tenure_model::{LabelName, MemberId, NextOffset, Partition};
 
 use super::{Diagnosis, Known, Problem, seconds};
 use crate::leader::concern::{Obstacle, Opinion};
 use crate::leader::member_status::MemberStatus;
-use crate::naming::{partition_name, verdict_text};
+use crate::naming::{is_version, partition_name, verdict_text, version_of};
 
 /// What is known about the cause of a failure at one record.
 pub(super) struct Blame {
-    /// Follows the error in the cause. Empty, or starts with a separator.
+    /// What is at fault, if that is known.
+    pub(super) conclusion: Option<&'static str>,
+    /// Follows the error in the cause. Empty, or starts with a line break.
     pub(super) evidence: String,
     pub(super) fix: String,
     pub(super) may_skip: bool,
@@ -22,29 +24,28 @@ impl Known<'_> {
     pub(super) fn of_verdict(&self, name: &MemberId, member: &Member) -> Option<Diagnosis> {
         let verdict = member.verdict()?;
         let wait = seconds(verdict.until?.since(self.state.time));
-        let witness = self.group.members.get(&verdict.evidence.witness);
         let (problem, fix) = match verdict.is_failure() {
-            true if witness.is_some_and(|witness| witness.is_younger_than(member)) => {
-                (Problem::MemberFails, "check its log, and replace its release or fix its host")
-            }
-            true => {
-                (Problem::MemberFails, "check its log, and roll back its release or fix its host")
-            }
-            false => (Problem::MemberSlow, "check its release, its host and its limits"),
+            true => (Problem::MemberFails, self.remedy(member, &verdict.evidence.witness)),
+            false => (Problem::MemberSlow, "check its release, its host and its limits".to_owned()),
         };
 
-        let mut cause = format!("{} is drained: {}", self.who(name), self.proof(name, verdict));
-        if !member.owned.is_empty() {
-            cause += &format!("; {} of its partitions have not moved", member.owned.len());
-        }
+        let who = self.who(name);
+        let proof = self.proof(name, verdict);
         let error = self.heard.status(self.id, name).map_or("", MemberStatus::last_trouble);
-        if verdict.is_failure() && !error.is_empty() {
-            cause += &format!("; its last error: {error}");
+
+        // The last error of a member that hangs may be a routine one.
+        let has_failed = verdict.is_failure() && verdict.symptom != Some(Symptom::Hang);
+        let mut cause = match has_failed && !error.is_empty() {
+            true => format!("{who} fails with {error}\nit is drained: {proof}"),
+            false => format!("{who} is drained: {proof}"),
+        };
+        if !member.owned.is_empty() {
+            cause += &format!("\n{} of its partitions have not moved", member.owned.len());
         }
 
         let rebalance = self.change("rebalance", None, &[]);
         let next =
-            format!("{fix}; it is tested again in {wait}, after a restart, or after {rebalance}");
+            format!("{fix}\nit is tested again in {wait}, after a restart, or after {rebalance}");
         Some(self.with_halt(name, Diagnosis::new(problem, cause, next)))
     }
 
@@ -57,66 +58,77 @@ impl Known<'_> {
         fix: &str,
         is_plausible: bool,
     ) -> Blame {
-        let without_skip = |evidence, fix| Blame { evidence, fix, may_skip: false };
+        let without_skip =
+            |conclusion, evidence, fix| Blame { conclusion, evidence, fix, may_skip: false };
         let skip = self.skip(name, record);
         let with_warning = |why: &str| match is_plausible {
             true => Blame {
+                conclusion: None,
                 evidence: String::new(),
                 fix: format!(
-                    "{fix}; the record may be valid, because {why}; if the record is at fault, skip it with {skip}"
+                    "{fix}\nthe record may be valid, because {why}\nif the record is at fault, skip it with {skip}"
                 ),
                 may_skip: true,
             },
-            false => without_skip(String::new(), fix.to_owned()),
+            false => without_skip(None, String::new(), fix.to_owned()),
         };
 
         let Some((owner, opinion)) = self.opinion(partition) else {
             return with_warning(self.why_no_opinion(partition));
         };
-        let verdict = self.group.members[owner].verdict().filter(|verdict| verdict.is_failure());
-        let is_new = self.group.members[owner].is_new();
+        let member = &self.group.members[owner];
+        let verdict = member.verdict().filter(|verdict| verdict.is_failure());
+        let is_new = member.is_new();
 
         match (opinion, verdict, self.shared_outage(partition)) {
             (Opinion::Given { witness, outcome: Outcome::Ignored }, ..) => without_skip(
+                None,
                 format!(
-                    "; {} would ignore this record, so the partition stays with {}{}",
+                    "\n{} would ignore this record, so the partition stays with {}{}",
                     self.who(&witness),
                     self.who(owner),
                     self.difference(owner, &witness)
                 ),
-                format!("{fix}; after a rollback, other members skip such records unless a recently added condition selects them"),
+                format!("{fix}\nafter a rollback, other members skip such records unless a recently added condition selects them"),
             ),
             (Opinion::Given { witness, outcome: Outcome::Rejected }, ..) if is_new => without_skip(
+                Some("the new release is the likely cause"),
                 format!(
-                    "; the new release is the likely cause: {} would reject this record{}",
+                    "\nit fails on {}, while {} would reject this record{}",
+                    self.who(owner),
                     self.who(&witness),
                     self.difference(owner, &witness)
                 ),
-                format!("{fix}, or roll back the release of {owner}"),
+                format!("{}\nor {fix}", self.remedy(member, &witness)),
             ),
             (Opinion::Due | Opinion::Outdated | Opinion::Impossible(_), Some(verdict), None) => without_skip(
-                format!("; the member is at fault: {}", self.proof(owner, verdict)),
-                format!("replace the release of {owner}, or fix its host{}", self.held_by_intent(partition)),
+                Some("the member is at fault"),
+                format!("\n{} has a verdict: {}", self.who(owner), self.proof(owner, verdict)),
+                self.remedy(member, &verdict.evidence.witness) + &self.held_by_intent(partition),
             ),
             (Opinion::Outdated, ..) => without_skip(
-                "; other records have just recovered".to_owned(),
+                None,
+                "\nother records have just recovered".to_owned(),
                 "wait for the next attempt".to_owned(),
             ),
             (Opinion::Due, ..) => without_skip(
+                None,
                 String::new(),
                 format!("wait: the record will be tried on another member, which shows whether it or {owner} is at fault"),
             ),
             (_, _, Some(evidence)) => without_skip(
+                Some("the outage is shared"),
                 evidence,
                 "fix what the handlers have in common, such as a system that they call or their release".to_owned(),
             ),
             (Opinion::Given { witness, outcome: Outcome::Failed | Outcome::Rejected }, ..) if is_plausible => Blame {
+                conclusion: Some("the record is the likely cause"),
                 evidence: format!(
-                    "; the record is the likely cause: it failed on {} and on {}",
+                    "\nit failed on {} and on {}",
                     self.who(owner),
                     self.who(&witness)
                 ),
-                fix: format!("{fix}, or skip the record with {skip}"),
+                fix: format!("{fix}\nor skip the record with {skip}"),
                 may_skip: true,
             },
             (Opinion::Given { witness, .. }, ..) => with_warning(&format!("its trial on {witness} had no result")),
@@ -142,7 +154,7 @@ impl Known<'_> {
             return String::new();
         }
         format!(
-            "; a pin or a freeze keeps the partition there, and {} lists them",
+            "\na pin or a freeze keeps the partition there, and {} lists them",
             self.query("describe", None)
         )
     }
@@ -162,13 +174,11 @@ impl Known<'_> {
         let is_widespread = 2 * total > self.group.partitions.len();
         // A lone member has no peer to compare with, but several bad records at once are unlikely.
         if self.group.members.len() == 1 && total > 2 && total == self.group.partitions.len() {
-            return Some(format!("; the outage is shared: all {total} partitions fail"));
+            return Some(format!("\nall {total} partitions fail"));
         }
 
         let is_shared = counts.len() > 1 && (is_widespread || !self.do_others_advance(partition));
-        is_shared.then(|| {
-            format!("; the outage is shared: {total} partitions fail on {} members", counts.len())
-        })
+        is_shared.then(|| format!("\n{total} partitions fail on {} members", counts.len()))
     }
 
     fn proof(&self, name: &MemberId, verdict: &Verdict) -> String {
@@ -190,25 +200,42 @@ impl Known<'_> {
         }
     }
 
-    /// The labels in which two members differ, as the end of a cause.
+    /// What to do about a member that fails where `witness` does not.
+    fn remedy(&self, member: &Member, witness: &MemberId) -> String {
+        let witness = self.group.members.get(witness);
+        let is_old = witness.is_some_and(|witness| witness.is_younger_than(member));
+        let verb = if is_old { "replace" } else { "roll back" };
+
+        match (version_of(member), witness.map(version_of)) {
+            (Some(own), Some(other)) if other != Some(own) => {
+                format!(
+                    "{verb} version {own}\nif that version works elsewhere, fix the member's host instead"
+                )
+            }
+            (_, _) => format!("check the member's log, and {verb} its release or fix its host"),
+        }
+    }
+
+    /// The labels in which two members differ, as a line of evidence. Their names have the versions.
     fn difference(&self, one: &MemberId, other: &MemberId) -> String {
         let members = &self.group.members;
         let Some((first, second)) = members.get(one).zip(members.get(other)) else {
             return String::new();
         };
-        if first.labels == second.labels {
+
+        let own = own_labels(first, second);
+        let others = own_labels(second, first);
+        if own == others {
             return String::new();
         }
-        format!(
-            "; {one} has {}, and {other} has {}",
-            own_labels(first, second),
-            own_labels(second, first)
-        )
+        format!("\n{one} has {own}, and {other} has {others}")
     }
 }
 
 fn own_labels(member: &Member, other: &Member) -> String {
-    let differs = |(name, value): &(&LabelName, &String)| other.labels.get(*name) != Some(*value);
+    let differs = |(name, value): &(&LabelName, &String)| {
+        !is_version(name) && other.labels.get(*name) != Some(*value)
+    };
     let own = member.labels.iter().filter(differs).map(|(name, value)| format!("{name}={value}"));
 
     let own = Vec::from_iter(own);

@@ -51,7 +51,7 @@ impl Known<'_> {
                     "the progress of {name} is unknown: no Raft leader responded to this node within {} s",
                     LEADER_WAIT.as_secs()
                 ),
-                "check again; if it persists, run `tenure cluster`, and check the load of the nodes",
+                "check again\nif it persists, run `tenure cluster`, and check the load of the nodes",
             )),
             None => Some(Diagnosis::new(
                 Problem::NotReported,
@@ -83,7 +83,7 @@ impl Known<'_> {
                     Problem::Parked,
                     format!("{name} is parked by {owner}{}{error}", at_offset(record)),
                     format!(
-                        "{}; {resume} retries it",
+                        "{}\n{resume} retries it",
                         blame.as_ref().map_or(fix, |blame| &blame.fix)
                     ),
                 );
@@ -105,7 +105,7 @@ impl Known<'_> {
                     Problem::PartitionUnavailable,
                     format!("Kafka cannot serve {name}: {reason}"),
                     format!(
-                        "check the partition with `kafka-topics.sh --describe`, and the connection from {owner} to its leader; it resumes automatically"
+                        "check the partition with `kafka-topics.sh --describe`, and the connection from {owner} to its leader\nit resumes automatically"
                     ),
                 )),
                 Hindrance::OpenTransaction { .. } | Hindrance::WaitsForTurn => None,
@@ -121,7 +121,7 @@ impl Known<'_> {
         }
         let reset = self.change("offsets reset", Some(name), &[("--to", "earliest")]);
         format!(
-            "fix the cause of the error; if unread records were deleted, {reset} continues with the oldest one left"
+            "fix the cause of the error\nif unread records were deleted, {reset} continues with the oldest one left"
         )
     }
 
@@ -154,11 +154,11 @@ impl Known<'_> {
 
         if let Some(call) = self.running_call(name, owner) {
             cause += &format!(
-                "; the move waits for the call at offset {}, which has run for {}",
+                "\nthe move waits for the call at offset {}, which has run for {}",
                 call.offset,
                 seconds(call.running_ms)
             );
-            next += &format!("; {} cancels the call sooner", self.change("pause", Some(name), &[]));
+            next += &format!("\n{} cancels the call sooner", self.change("pause", Some(name), &[]));
         }
         Diagnosis::new(Problem::Releasing, cause, next)
     }
@@ -174,7 +174,7 @@ impl Known<'_> {
             Some(held) => Diagnosis::new(
                 Problem::AcquireFails,
                 format!("{owner} cannot acquire {name} yet: {}", held.error),
-                "fix the cause of the error; it is retried automatically",
+                "fix the cause of the error\nit is retried automatically",
             ),
             None => Diagnosis::new(
                 Problem::Acquiring,
@@ -205,7 +205,7 @@ impl Known<'_> {
             let mut others = self.group.members.keys().filter(|member| *member != owner);
             if let Some(other) = others.find(|other| self.can_take(other, held.partition)) {
                 next += &format!(
-                    "; {} reassigns it",
+                    "\n{} reassigns it",
                     self.change("move", Some(name), &[("--to", other.as_str())])
                 );
             }
@@ -217,7 +217,7 @@ impl Known<'_> {
                 Problem::ErrorReported,
                 format!("{owner} runs {name} and reports an error{error}"),
                 format!(
-                    "check the log of {owner}; an error stays visible for 30 s after a recovery"
+                    "check the log of {owner}\nan error stays visible for 30 s after a recovery"
                 ),
             ));
         }

@@ -56,22 +56,22 @@ impl Known<'_> {
         let named = named.or_else(|| self.of_slow_handler(name, &stuck, found, false));
         if let Some(mut named) = named.or_else(|| self.of_pool(&stuck, found)) {
             if let Some(moving) = diagnosis.filter(|found| found.problem == Problem::Releasing) {
-                named.cause += &format!("; {}", moving.cause);
-                named.next += &format!("; for the move, {}", moving.next);
+                named.cause += &format!("\n{}", moving.cause);
+                named.next += &format!("\nfor the move, {}", moving.next);
             }
             return Some(named);
         }
         Some(match diagnosis {
             Some(stalled) if stalled.problem == Problem::Stalled => stalled,
             Some(Diagnosis { cause, next, .. }) => {
-                Diagnosis::new(Problem::NoProgress, format!("{stuck}; {cause}"), next)
+                Diagnosis::new(Problem::NoProgress, format!("{stuck}\n{cause}"), next)
             }
             None => {
                 let owner =
                     found.ownership.owner().map_or("its owner".to_owned(), |owner| self.who(owner));
                 let history = self.query("history", Some(name));
                 let next = format!(
-                    "check the handler and the log of {owner}; {history} shows earlier owners"
+                    "check the handler and the log of {owner}\n{history} shows earlier owners"
                 );
                 Diagnosis::new(Problem::NoProgress, stuck, next)
             }
@@ -210,10 +210,10 @@ impl Known<'_> {
         if let Some((record, may_skip)) = failure.record {
             let is_blocked = named.problem == Problem::BlockedByLock;
             let state = if is_blocked { "waits for it" } else { "keeps failing" };
-            named.cause += &format!("; the record at offset {record} {state}");
+            named.cause += &format!("\nthe record at offset {record} {state}");
             if may_skip && named.problem == Problem::SlowHandler {
                 named.next += &format!(
-                    "; if the record is at fault, skip it with {}",
+                    "\nif the record is at fault, skip it with {}",
                     self.skip(name, record)
                 );
                 named.record = failure.record;
@@ -222,7 +222,7 @@ impl Known<'_> {
         let reported = held.map(|held| &held.error).filter(|error| !error.is_empty());
         let earlier = found.failed_acquires.as_ref().map(|failed| &failed.last.error);
         if let Some(error) = reported.or(earlier) {
-            named.cause += &format!("; last error: {error}");
+            named.cause += &format!("\nlast error: {error}");
         }
         named
     }
@@ -248,7 +248,7 @@ impl Known<'_> {
             Problem::BlockedByLock,
             format!("{stuck}: process {process}{facts} holds a database lock{table}"),
             format!(
-                "let that transaction finish, or end it with `SELECT pg_terminate_backend({process})`; the partition resumes automatically"
+                "let that transaction finish, or end it with `SELECT pg_terminate_backend({process})`\nthe partition resumes automatically"
             ),
         ))
     }
@@ -263,7 +263,7 @@ impl Known<'_> {
             Diagnosis::new(
                 Problem::PoolExhausted,
                 format!("{stuck}: all connections of the application's pool are in use, or those of a pooler"),
-                "enlarge the pool, or find the code that holds its connections; the partition resumes automatically",
+                "enlarge the pool, or find the code that holds its connections\nthe partition resumes automatically",
             )
         })
     }
@@ -276,7 +276,7 @@ impl Known<'_> {
             Diagnosis::new(
                 Problem::SinkUnreachable,
                 format!("{stuck}: the database does not respond to {}", self.who(owner)),
-                "check the database, the network, and that a pooler has free server connections; the partition resumes automatically",
+                "check the database, the network, and that a pooler has free server connections\nthe partition resumes automatically",
             )
         })
     }
@@ -313,17 +313,17 @@ impl Known<'_> {
         let unfinished = describe_unfinished(&work.slow_calls, batches, name);
         let queue = match status.held.iter().filter(|held| held.waits_for_turn()).count() {
             0 => String::new(),
-            1 => "; 1 partition waits for its turn behind it".to_owned(),
-            count => format!("; {count} partitions wait for their turn behind it"),
+            1 => "\n1 partition waits for its turn behind it".to_owned(),
+            count => format!("\n{count} partitions wait for their turn behind it"),
         };
         let (limit, raise) = connection_limit(Some(batches));
         let cause = format!(
             "{stuck}: the {step} of {owner} is slow or hangs, and has not finished {unfinished}{queue}{limit}"
         );
-        let mut next = format!("find what the {step} waits for; {fix}{raise}");
+        let mut next = format!("find what the {step} waits for\n{fix}{raise}");
         if let Some(record) = hanging {
             next +=
-                &format!("; if the record is at fault, skip it with {}", self.skip(name, record));
+                &format!("\nif the record is at fault, skip it with {}", self.skip(name, record));
         }
         let record = hanging.map(|record| (record, true));
         Some(Diagnosis { record, ..Diagnosis::new(Problem::SlowHandler, cause, next) })
@@ -372,9 +372,9 @@ pub(super) fn connection_limit(batches: Option<v1::SlowBatches>) -> (String, &'s
     match batches {
         Some(v1::SlowBatches { waiting: waiting @ 1.., handling: 1.., .. }) => (
             format!(
-                "; its handlers use all database connections, and {waiting} more of its partitions wait for one"
+                "\nits handlers use all database connections, and {waiting} more of its partitions wait for one"
             ),
-            "; TENURE_CONNECTIONS_MAX sets how many handlers run at once",
+            "\nTENURE_CONNECTIONS_MAX sets how many handlers run at once",
         ),
         Some(_) | None => (String::new(), ""),
     }
@@ -387,7 +387,7 @@ fn of_transaction(stuck: &str, held: &Held) -> Option<Diagnosis> {
         Diagnosis::new(
             Problem::TransactionOpen,
             format!("{stuck}: a Kafka transaction is open at offset {from}, and {withheld} records wait for its end"),
-            "find its producer with `kafka-transactions.sh describe-producers`, and let it commit or abort; \
+            "find its producer with `kafka-transactions.sh describe-producers`, and let it commit or abort\n\
              `kafka-transactions.sh find-hanging` finds a transaction that the broker does not time out",
         )
     })

@@ -22,15 +22,14 @@ impl Known<'_> {
     pub(super) fn of_halt(&self, name: &MemberId) -> Option<Diagnosis> {
         let (evidence, next) = self.halt(name)?.split_once("; ")?;
         let cause = format!("the rollout halts at {}: {evidence}", self.who(name));
-        Some(Diagnosis::new(Problem::RolloutHalted, cause, format!("check its log; {next}")))
+        Some(Diagnosis::new(Problem::RolloutHalted, cause, format!("check its log\n{next}")))
     }
 
     /// Adds to a problem of a member or of its partition that the rollout halts there.
     pub(super) fn with_halt(&self, name: &MemberId, mut diagnosis: Diagnosis) -> Diagnosis {
         if self.halt(name).is_some() && !diagnosis.passes() {
             let accept = accept_command(self.id);
-            diagnosis.next +=
-                &format!("; the rollout halts at {name} until you roll back or run {accept}");
+            diagnosis.next += &format!("\nthe rollout halts until you roll back or run {accept}");
         }
         diagnosis
     }
@@ -64,7 +63,7 @@ impl Known<'_> {
 
         let fix = obstacle.unwrap_or_else(|| "check the members with that handler".to_owned());
         let forget = self.command("rebalance", None, " --forget-types --reason TEXT");
-        let next = format!("{fix}; if such records are to be skipped, run {forget}");
+        let next = format!("{fix}\nif such records are to be skipped, run {forget}");
         Some(Diagnosis::new(Problem::TypeAwaited, cause, next))
     }
 
@@ -112,7 +111,7 @@ impl Known<'_> {
             successors.iter().any(|(name, _)| self.group.target.get(&partition) == Some(*name));
         (!is_moving && (!has_room || self.group.is_reserved(partition))).then(|| {
             let describe = self.query("describe", None);
-            format!("lift the pin, freeze, cap, cordon or drain that keeps it from {first}; {describe} lists them")
+            format!("lift the pin, freeze, cap, cordon or drain that keeps it from {first}\n{describe} lists them")
         })
     }
 
@@ -160,9 +159,9 @@ impl Known<'_> {
             self.who(name)
         );
         if !report.last_absorbed.is_empty() {
-            cause += &format!("; the last error: {}", report.last_absorbed);
+            cause += &format!("\nthe last error: {}", report.last_absorbed);
         }
-        let next = "fix the cause of the error; replay the records that a recoverer has dropped";
+        let next = "fix the cause of the error\nreplay the records that a recoverer has dropped";
         Some(Diagnosis::new(Problem::ErrorsAbsorbed, cause, next))
     }
 }

@@ -28,7 +28,7 @@ fn of_near_misses(reports: &[&v1::SkippedRecords]) -> Option<Diagnosis> {
             found.topic,
             example(&found.last_near_miss)
         ),
-        "correct the handler's condition or the producer, and then reset the offsets; the service's log names the first such records",
+        "correct the handler's condition or the producer, and then reset the offsets\nthe service's log names the first such records",
     ))
 }
 
@@ -46,10 +46,10 @@ fn of_all(reports: &[&v1::SkippedRecords]) -> Option<Diagnosis> {
             found.topic,
             example(&found.last)
         ),
-        "nothing, if these are other event types; otherwise correct `when_header` or `when_field`, and reset the offsets",
+        "nothing, if these are other event types\notherwise correct `when_header` or `when_field`, and reset the offsets",
     ))
 }
 
 fn example(found: &str) -> String {
-    if found.is_empty() { String::new() } else { format!("; in the last one, {found}") }
+    if found.is_empty() { String::new() } else { format!("\nin the last one, {found}") }
 }

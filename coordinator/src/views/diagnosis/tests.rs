@@ -1112,6 +1112,31 @@ const CASES: &[Case] = &[
 ];
 
 #[test]
+fn bad_release_leads_with_its_version_and_error_and_only_commands_have_generated_ids() {
+    let generated = name("m-4b0c0123456789ab");
+    let labels = |version: &str| BTreeMap::from([("version".parse().unwrap(), version.to_owned())]);
+    let mut scene = Scene::new();
+    let witness = Member { client: "vm:7".to_owned(), labels: labels("1"), ..member() };
+    scene.group.members.insert(generated.clone(), witness);
+    scene.ann().labels = labels("2");
+
+    let text = format!("{generated}: `tenure drain billing {generated}`, m-1");
+    let named = format!("vm:7 (m-4b0c, version 1): `tenure drain billing {generated}`, m-1");
+    assert_eq!(with_member_names(&scene.group, &text), named);
+
+    scene.judge(NextOffset::new(41).ok());
+    let standing = Arc::make_mut(scene.ann().standing.as_mut().unwrap());
+    standing.verdict.as_mut().unwrap().evidence.witness = generated;
+    scene.status.last_error = "KeyError".to_owned();
+
+    let found = scene.diagnosis().unwrap();
+    assert_eq!(found.cause_lines[0], "ann (version 2) fails with KeyError");
+    assert!(found.cause_lines[1].contains("vm:7 (m-4b0c, version 1) at offset 41"), "{found:?}");
+    assert_eq!(found.next_lines[0], "roll back version 2");
+    assert_eq!(found.cause, found.cause_lines.join("; "));
+}
+
+#[test]
 fn skip_is_advised_only_for_one_known_record() {
     let known = Fault::Handler { record: NextOffset::new(41).ok() };
     for fault in [Fault::Sink, Fault::Source, Fault::Handler { record: None }, known] {

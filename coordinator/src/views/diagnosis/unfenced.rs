@@ -17,8 +17,8 @@ impl Known<'_> {
         let Some(unfenced) = self.of_unfenced_writes() else { return other };
         let Some(mut other) = other.filter(|other| !other.passes()) else { return Some(unfenced) };
 
-        other.cause = format!("{}; {}", other.cause, unfenced.cause);
-        other.next = format!("{}; {}", other.next, unfenced.next);
+        other.cause = format!("{}\n{}", other.cause, unfenced.cause);
+        other.next = format!("{}\n{}", other.next, unfenced.next);
         Some(other)
     }
 
@@ -35,7 +35,7 @@ impl Known<'_> {
             seconds(newest.last_ago_ms),
             self.unfenced_attempt_count()
         );
-        let next = "search the members' logs for \"outside the fence\", and check those records for duplicate effects; \
+        let next = "search the members' logs for \"outside the fence\", and check those records for duplicate effects\n\
                     the handler must not commit or roll back, and must return the error of a nested `begin`";
         Some(Diagnosis::new(Problem::UnfencedWrites, cause, next))
     }

@@ -21,7 +21,7 @@ impl Known<'_> {
         Some(Diagnosis::new(
             if is_overdue { Problem::RowsUnserved } else { Problem::RowsLeft },
             format!("the database holds rows that no process serves: {}", parts.join("; ")),
-            "run a service of that group that reads or publishes to their topic, or discard them; \
+            "run a service of that group that reads or publishes to their topic, or discard them\n\
              see \"Stored rows\" in docs/operate/groups.md",
         ))
     }

@@ -37,7 +37,7 @@ impl Known<'_> {
         let facts = describe(window, blocked, stopped_ms, is_quoted);
         match diagnosis {
             Some(mut other) if other.problem <= problem || other.problem == Problem::Releasing => {
-                other.cause += &format!("; {facts}");
+                other.cause += &format!("\n{facts}");
                 Some(other)
             }
             Some(_) | None => Some(self.of_blocked_key(name, problem, &facts, window, blocked)),
@@ -55,10 +55,10 @@ impl Known<'_> {
         let mut next = match blocked.cause {
             BlockCause::Slow => "find what the call waits for, and give it a timeout",
             BlockCause::Paused => {
-                "fix the cause of the pause, or wait; the record is retried automatically"
+                "fix the cause of the pause, or wait\nthe record is retried automatically"
             }
             BlockCause::Failed => {
-                "fix the handler or what it calls; the record is retried automatically"
+                "fix the handler or what it calls\nthe record is retried automatically"
             }
         }
         .to_owned();
@@ -67,7 +67,7 @@ impl Known<'_> {
         let may_skip = problem != Problem::KeyBlocked && blocked.offset == window.finished.offset;
         if may_skip {
             next += &format!(
-                "; if it cannot succeed, skip it with {}",
+                "\nif it cannot succeed, skip it with {}",
                 self.skip(name, blocked.offset)
             );
         }
@@ -98,11 +98,11 @@ fn describe(window: &Window, blocked: &BlockedRecord, stopped_ms: u64, is_quoted
         count => format!(", and {count} records of its key wait behind it"),
     };
     if *blocked_count > 1 {
-        text += &format!("; it is the oldest of {blocked_count} blocked records");
+        text += &format!("\nit is the oldest of {blocked_count} blocked records");
     }
     if stopped_ms >= STILL_REPORTED_MS {
         text += &format!(
-            "; the window is full, with {} unfinished records, so the whole partition has been stopped for {}",
+            "\nthe window is full, with {} unfinished records, so the whole partition has been stopped for {}",
             window.unfinished_count,
             seconds(stopped_ms)
         );

@@ -12,12 +12,12 @@ const DEAD_LETTERS_PER_MINUTE: u64 = 10;
 impl Known<'_> {
     pub(super) fn of_work(&self) -> Option<Diagnosis> {
         let outbox = || {
-            let next = "fix the cause of the error; the rows are retried automatically, and a refused row that Kafka \
+            let next = "fix the cause of the error\nthe rows are retried automatically, and a refused row that Kafka \
                         will never accept can be deleted from tenure_outbox";
             of_rows(Problem::OutboxStuck, "outbox", &self.outbox()?, next)
         };
         let deferred = || {
-            let next = "fix the cause of the error; the rows are retried automatically, and \
+            let next = "fix the cause of the error\nthe rows are retried automatically, and \
                         `tenure letters list --deferred` shows them";
             of_rows(Problem::DeferredStuck, "deferred", &self.deferred()?, next)
         };
@@ -31,8 +31,8 @@ impl Known<'_> {
         (count > 0).then(|| {
             Diagnosis::new(
                 Problem::CallbacksLost,
-                format!("commit callbacks have failed or were dropped, {count} in the last minute; they are not retried"),
-                "find their records in the members' logs, and repeat their effects; publish a record instead of a \
+                format!("commit callbacks have failed or were dropped, {count} in the last minute\nthey are not retried"),
+                "find their records in the members' logs, and repeat their effects\npublish a record instead of a \
                  callback whose effect must not be lost",
             )
         })
@@ -89,7 +89,7 @@ impl Known<'_> {
                 "{last_minute} records became dead letters in the last minute, and {count} since the members started; the last was {last_record}{reason}"
             ),
             format!(
-                "fix the producer or the handler, or roll back a bad release, and then retry the letters; {place}"
+                "fix the producer or the handler, or roll back a bad release, and then retry the letters\n{place}"
             ),
         ))
     }

@@ -99,12 +99,21 @@ export function healthLegend() {
 }
 
 /**
- * The cause and the next step, as `tenure why` prints them.
+ * The conclusion, the next step and the evidence, as `tenure why` prints them.
  * @param {Diagnosis | undefined} diagnosis
  * @param {Child} [tools]
  */
 export function explanation(diagnosis, tools) {
-  return diagnosis && advice(diagnosed(diagnosis).level, diagnosis.cause, diagnosis.next, tools);
+  if (!diagnosis) return undefined;
+
+  const [cause = diagnosis.cause, ...evidence] = diagnosis.cause_lines;
+  const [next = diagnosis.next, ...alternatives] = diagnosis.next_lines;
+  return advice(diagnosed(diagnosis).level, cause, next, [
+    items(alternatives),
+    evidence.length > 0 && h("h3", {}, "Evidence"),
+    items(evidence),
+    tools && h("p.shortcuts", {}, tools),
+  ]);
 }
 
 /** @param {NodeProblem} problem */
@@ -116,19 +125,32 @@ export function nodeExplanation(problem) {
  * @param {string} level
  * @param {string} cause
  * @param {string} next
- * @param {Child} [tools]
+ * @param {Child} [rest]
  */
-function advice(level, cause, next, tools) {
-  // A quoted argument of a command may contain a backtick.
-  const parts = next.split(/`((?:'[^']*'|"(?:\\.|[^"\\])*"|[^`'"])*)`/);
-  const steps = parts.map((text, index) => (index % 2 ? h("code", {}, text) : text));
+function advice(level, cause, next, rest) {
   return h(
     "div.diagnosis",
     { "data-level": level },
     h("strong", {}, cause),
-    h("p", {}, "Next: ", steps),
-    tools && h("p.shortcuts", {}, tools),
+    h("p", {}, "Next: ", withCommands(next)),
+    rest,
   );
+}
+
+/** @param {string[]} lines */
+function items(lines) {
+  return h(
+    "ul",
+    {},
+    lines.map((line) => h("li", {}, withCommands(line))),
+  );
+}
+
+/** @param {string} line */
+function withCommands(line) {
+  // A quoted argument of a command may contain a backtick.
+  const parts = line.split(/`((?:'[^']*'|"(?:\\.|[^"\\])*"|[^`'"])*)`/);
+  return parts.map((text, index) => (index % 2 ? h("code", {}, text) : text));
 }
 
 /**

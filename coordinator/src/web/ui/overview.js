@@ -151,7 +151,7 @@ function groupLink({ group, diagnosis }) {
     "div.wrap",
     {},
     h("a", { href: `#${encodeURIComponent(group)}` }, group),
-    diagnosis && h("p.cause", {}, diagnosis.cause),
+    diagnosis && h("p.cause", {}, diagnosis.cause_lines.at(0) ?? diagnosis.cause),
   );
 }
 

@@ -24,6 +24,8 @@ export interface Diagnosis {
   passes: boolean;
   partition: string;
   skip_offset?: number;
+  cause_lines: string[];
+  next_lines: string[];
 }
 
 export interface DeadLetters {

@@ -47,6 +47,9 @@ fn new_members_stand_beside_the_settled_ones_until_they_are_accepted() {
         pipeline.why("@")
     };
     eventually(why_under_load, |why| why.contains("is drained"));
+    browser.shows("main .diagnosis strong", "version 2) fails with");
+    browser.shows("main .diagnosis p", "Next: roll back version 2");
+    browser.shows("main .diagnosis h3 + ul", "version 1)");
     browser.check_layouts("rollout");
 
     browser.act("#rollout", "Accept release");

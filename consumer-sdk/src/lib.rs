@@ -38,6 +38,8 @@ mod backoff;
 pub mod consumer;
 mod coordinator;
 mod counters;
+#[doc(hidden)]
+pub mod details;
 mod failure;
 #[doc(hidden)]
 #[allow(missing_docs, reason = "not part of the public API")]

@@ -40,7 +40,7 @@ pub fn redact_urls(text: &str) -> String {
     QUERY.replace_all(&text, "${1}***").into_owned()
 }
 
-fn compile(pattern: &str) -> Regex {
+pub(crate) fn compile(pattern: &str) -> Regex {
     Regex::new(pattern).expect("the pattern is a valid constant")
 }
 

@@ -18,6 +18,7 @@ use tenure_proto::v1;
 use tokio::time::Instant;
 
 use self::times::HandlerTimes;
+use crate::details::Withholding;
 use crate::redact::redact_urls;
 use crate::source::Record;
 
@@ -45,6 +46,7 @@ pub struct Reporter(Arc<Mutex<Figures>>);
 
 #[derive(Debug, Default)]
 struct Figures {
+    withholding: Withholding,
     report: v1::WorkReport,
     letters: v1::DeadLetters,
     last_letter_at: Option<Instant>,
@@ -234,7 +236,7 @@ impl Reporter {
         let (mut figures, now) = (self.0.lock(), Instant::now());
         figures.letters.count += 1;
         figures.letters.last_record = format!("{topic}/{partition}@{offset}");
-        figures.letters.last_reason = truncate(reason);
+        figures.letters.last_reason = figures.excerpt(reason);
         figures.last_letter_at = Some(now);
         figures.recent_letters.add(1, now);
     }
@@ -242,9 +244,10 @@ impl Reporter {
     /// Counts a deferred record. `reason` is as visible as that of a [dead letter](Self::dead_letter).
     pub fn deferral(&self, reason: &str) {
         let (mut figures, now) = (self.0.lock(), Instant::now());
+        let reason = figures.excerpt(reason);
         let deferrals = figures.deferrals.get_or_insert_default();
         deferrals.in_a_row += 1;
-        deferrals.last_reason = truncate(reason);
+        deferrals.last_reason = reason;
         figures.first_deferral_at.get_or_insert(now);
         figures.recent_deferrals.add(1, now);
     }
@@ -274,7 +277,7 @@ impl Reporter {
     pub fn absorbed(&self, error: &str) {
         let mut figures = self.0.lock();
         figures.recent_absorbed.add(1, Instant::now());
-        figures.last_absorbed = truncate(error);
+        figures.last_absorbed = figures.excerpt(error);
     }
 
     /// Counts an attempt whose rows may have committed outside the fence. It had `record_count` records, from `first` on.
@@ -292,18 +295,21 @@ impl Reporter {
 
     /// Sets the figures of the outbox; `None` if this member does not serve it.
     pub fn set_outbox(&self, rows: Option<&RowQueue>) {
-        self.0.lock().report.outbox = rows.map(RowQueue::to_wire);
+        let mut figures = self.0.lock();
+        figures.report.outbox = rows.map(|rows| rows.to_wire(&figures));
     }
 
     /// Sets the figures of the deferred rows; `None` if this member does not serve them.
     pub fn set_deferred(&self, rows: Option<&RowQueue>) {
-        self.0.lock().report.deferred = rows.map(RowQueue::to_wire);
+        let mut figures = self.0.lock();
+        figures.report.deferred = rows.map(|rows| rows.to_wire(&figures));
     }
 
     /// As [`Self::set_deferred`], where only rows of this member's partitions count as refused or overdue.
     pub fn set_own_deferred(&self, rows: Option<&RowQueue>) {
-        let report = &mut self.0.lock().report;
-        (report.deferred, report.counts_own_rows) = (rows.map(RowQueue::to_wire), true);
+        let mut figures = self.0.lock();
+        figures.report.deferred = rows.map(|rows| rows.to_wire(&figures));
+        figures.report.counts_own_rows = true;
     }
 
     /// Sets the number of retried letters that wait, and the first due record of each partition.
@@ -326,9 +332,11 @@ impl Reporter {
 
     /// Sets the skipped records of each topic. If not all fit into a heartbeat, those with a problem are preferred.
     pub fn set_skipped(&self, topics: &[(TopicName, SkippedRecords)]) {
-        let mut all: Vec<_> = topics.iter().map(|(topic, each)| each.to_wire(topic)).collect();
+        let mut figures = self.0.lock();
+        let mut all: Vec<_> =
+            topics.iter().map(|(topic, each)| each.to_wire(topic, &figures)).collect();
         all.sort_by_key(|each| (each.near_misses == 0, each.has_selected));
-        self.0.lock().report.skipped = fitting(all, LIST_BYTES_MAX, |each| {
+        figures.report.skipped = fitting(all, LIST_BYTES_MAX, |each| {
             each.topic.len() + each.last.len() + each.last_near_miss.len()
         });
     }
@@ -410,6 +418,10 @@ impl Reporter {
         });
     }
 
+    pub(crate) fn set_withholding(&self, withholding: Withholding) {
+        self.0.lock().withholding = withholding;
+    }
+
     pub(crate) fn set_keeps_skipped_records(&self) {
         self.0.lock().report.keeps_skipped_records = true;
     }
@@ -467,6 +479,15 @@ impl Reporter {
     }
 }
 
+impl Figures {
+    /// What is reported of a reason or an error.
+    fn excerpt(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        self.withholding.apply(&mut text);
+        truncate(&text)
+    }
+}
+
 impl Rate {
     fn add(&mut self, count: u64, now: Instant) {
         match self.0.back_mut() {
@@ -484,13 +505,13 @@ impl Rate {
 }
 
 impl RowQueue {
-    fn to_wire(&self) -> v1::RowQueue {
+    fn to_wire(&self, figures: &Figures) -> v1::RowQueue {
         v1::RowQueue {
             pending: self.pending,
             refused: self.refused,
             overdue: self.overdue,
             oldest_ms: millis(self.oldest),
-            last_error: truncate(&self.last_error),
+            last_error: figures.excerpt(&self.last_error),
         }
     }
 }
@@ -509,8 +530,9 @@ impl StoredRows {
 }
 
 impl SkippedRecords {
-    fn to_wire(&self, topic: &TopicName) -> v1::SkippedRecords {
-        let text = |text: &str, is_needed| if is_needed { truncate(text) } else { String::new() };
+    fn to_wire(&self, topic: &TopicName, figures: &Figures) -> v1::SkippedRecords {
+        let text =
+            |text: &str, is_needed| if is_needed { figures.excerpt(text) } else { String::new() };
         v1::SkippedRecords {
             topic: topic.to_string(),
             in_a_row: self.in_a_row,

@@ -15,6 +15,7 @@ mod local;
 mod logs;
 mod no_database;
 mod opinions;
+mod privacy;
 mod programs;
 pub(crate) mod queued;
 mod records;
@@ -78,6 +79,7 @@ groups! { $
     settings: settings::ignored_kafka_property_and_misspelled_variable_are_logged;
     read_only: settings::read_only_default_of_the_database_is_honored_and_that_of_the_role_is_not;
     repeats: logs::repeated_failure_is_logged_once_and_reported_without_secrets;
+    privacy: privacy::no_failure_quotes_its_record_to_the_coordinator;
     long_outages:
         logs::handler_that_fails_for_five_minutes_logs_at_most_300_lines,
         logs::database_that_is_down_for_five_minutes_logs_at_most_300_lines;
@@ -105,11 +107,11 @@ groups! { $
 // share. `latin1` runs there for each client library of Rust and Python, and for each kind of transaction.
 drivers! {
     tokio_postgres(Rust, Postgres):
-        [faults, turns, hangs, letters, opinions, rejecting_release, hanging_release, crashing_release, opt_out, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters, repeats],
+        [faults, turns, hangs, letters, opinions, rejecting_release, hanging_release, crashing_release, opt_out, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters, repeats, privacy],
         full [verdict_time, bounds, long_outages, programs, pooled_programs, statistics];
     tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts, abandoned, latin1], full [partitions, bounds, programs, pooled_programs, statistics];
-    tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler, latin1], full [abandoned, partitions, counters, bounds, programs, pooled_programs, statistics];
-    sqlx_postgres(Rust, Postgres): [faults, runs_behind_a_pooler, read_only, deadlines, latin1, interruptions], full [runs, local, slow, batches, timeouts, partitions, counters, programs, pooled_programs, statistics];
+    tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler, latin1], full [privacy, abandoned, partitions, counters, bounds, programs, pooled_programs, statistics];
+    sqlx_postgres(Rust, Postgres): [faults, runs_behind_a_pooler, read_only, deadlines, latin1, interruptions], full [privacy, runs, local, slow, batches, timeouts, partitions, counters, programs, pooled_programs, statistics];
     sqlx_postgres_shared(Rust, Postgres): [faults], full [latin1, partitions, programs, pooled_programs, statistics];
     sqlx_mysql(Rust, Mysql): [faults, turns, letters, local, slow, deadlines, interruptions], full [batches, programs];
     sqlx_mysql_shared(Rust, Mysql): [faults], full [programs];
@@ -124,14 +126,14 @@ drivers! {
     sqlx09(Rust, Postgres): [faults, adapter], full [runs, deadlines, interruptions, read_only, programs, pooled_programs, statistics];
 
     psycopg(Python, Postgres):
-        [faults, turns, letters, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions, repeats, statistics],
+        [faults, turns, letters, opinions, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, interruptions, silence, timeouts, latin1, partitions, repeats, privacy, statistics],
         full [hangs, verdict_time, rejecting_release, hanging_release, takeover_behind_a_pooler, batches, blocked_batches, counters, bounds, long_outages, programs, pooled_programs];
     psycopg_shared(Python, Postgres): [faults, abandoned], full [shared_timeouts, latin1, partitions, bounds, programs, pooled_programs, statistics];
     psycopg_async(Python, Postgres): [faults, turns, deadlines, runs_behind_a_pooler], full [runs, slow, interruptions, timeouts, latin1, partitions, counters, bounds, programs, pooled_programs, statistics];
-    psycopg_queued(Python, Postgres): [faults, pooler, latin1], full [abandoned, partitions, counters, bounds, programs, pooled_programs, statistics];
+    psycopg_queued(Python, Postgres): [faults, pooler, latin1], full [privacy, abandoned, partitions, counters, bounds, programs, pooled_programs, statistics];
     psycopg_async_queued(Python, Postgres): [faults, pooler], full [latin1, partitions, counters, programs, pooled_programs, statistics];
     asyncpg_queued(Python, Postgres): [faults, pooler], full [latin1, partitions, counters, programs, pooled_programs, statistics];
-    sqlalchemy(Python, Postgres): [faults, deadlines], full [read_only, slow, interruptions, timeouts, latin1, partitions, counters, programs, pooled_programs, statistics];
+    sqlalchemy(Python, Postgres): [faults, deadlines], full [privacy, read_only, slow, interruptions, timeouts, latin1, partitions, counters, programs, pooled_programs, statistics];
     sqlalchemy_shared(Python, Postgres): [faults], full [latin1, partitions, programs, pooled_programs, statistics];
     sqlalchemy_async(Python, Postgres): [faults, deadlines], full [slow, interruptions, timeouts, latin1, partitions, counters, programs, pooled_programs, statistics];
     sqlalchemy_psycopg2(Python, Postgres): [faults, latin1, deadlines], full [slow, interruptions, timeouts, partitions, counters, programs, pooled_programs, statistics];
@@ -151,13 +153,13 @@ drivers! {
     asyncpg_pool(Python, Postgres): [], full [silent_pool, programs, pooled_programs, statistics];
     django_pool(Python, Postgres): [], full [silent_pool, programs, pooled_programs, statistics];
 
-    jdbc(Java, Postgres): [faults, turns, letters, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions, silence, repeats, pooled_programs, statistics], full [hangs, batches, blocked_batches, settings, latin1, partitions, counters, long_outages, programs];
+    jdbc(Java, Postgres): [faults, turns, letters, runs, runs_behind_a_pooler, local, read_only, slow, deadlines, timeouts, interruptions, silence, repeats, privacy, pooled_programs, statistics], full [hangs, batches, blocked_batches, settings, latin1, partitions, counters, long_outages, programs];
     jdbc_shared(Java, Postgres): [faults], full [latin1, partitions, programs, pooled_programs, statistics];
 
     spring_jdbc(Java, Postgres): [faults, runs], full [runs_behind_a_pooler, local, timeouts, latin1, partitions, counters, programs, pooled_programs, statistics];
     spring_jpa(Java, Postgres): [faults, read_only, slow, deadlines, timeouts], full [latin1, partitions, counters, programs, pooled_programs, statistics];
-    spring_kafka_listener(Java, Postgres): [faults, letters, opinions, repeats], full [verdict_time, rejecting_release, hanging_release, long_outages, programs, pooled_programs, statistics];
-    spring_tenure_listener(Java, Postgres): [faults], full [programs, pooled_programs, statistics];
+    spring_kafka_listener(Java, Postgres): [faults, letters, opinions, repeats, privacy], full [verdict_time, rejecting_release, hanging_release, long_outages, programs, pooled_programs, statistics];
+    spring_tenure_listener(Java, Postgres): [faults], full [privacy, programs, pooled_programs, statistics];
 
     // Their handlers write to PostgreSQL as to any other system.
     rust_no_database(Rust, Postgres): [at_least_once, turns, own_errors, in_memory, deployment, blocked], full [verdict, slow, batches, settings, repeats];

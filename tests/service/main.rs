@@ -33,6 +33,7 @@ mod outages;
 mod parameters;
 mod poll_loop;
 mod pool;
+mod privacy;
 mod publish;
 mod queued;
 mod read_ahead;

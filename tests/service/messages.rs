@@ -49,7 +49,7 @@ fn unavailable_decoder_pauses_the_partition_without_blaming_a_record() {
     pipeline.produce(0, &["1", "2", "x", "3"]);
     let _running = start(pipeline.service(&[]).on(Topic::decoded(&pipeline.name, decode), bill));
 
-    let why = pipeline.why_shows("the registry is down");
+    let why = pipeline.why_shows("the decoder failed at offset 1: an error in the decoder");
     assert_eq!(why.contains("offsets skip"), why.contains("the record may be valid"), "{why}");
     pipeline.db.reaches(BILLS, "1");
 

@@ -191,7 +191,7 @@ fn younger_member_may_skip_the_record_at_which_an_older_one_fails() {
     let service = || pipeline.service::<Tx>(&[]).with_state(Arc::<Release>::default());
     let _failing = start(service().on(pipeline.name.as_str(), new));
     pipeline.produce(0, &[r#"{"cents": 1, "old": "skip"}"#, r#"{"cents": 2, "old": ""}"#]);
-    pipeline.why_shows("no VAT rate");
+    pipeline.why_shows("an error in the handler");
 
     let _fixed = start(service().on(pipeline.name.as_str(), old));
 

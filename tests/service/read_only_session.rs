@@ -97,7 +97,7 @@ fn commit_that_fails_returns_a_writable_session() {
         start_on(&pipeline, &pipeline.db.url, |service, topic| service.on(topic, fail_at_commit));
 
     pipeline.produce(0, &["1"]);
-    pipeline.why_shows("at commit");
+    pipeline.why_shows("42704");
     running.stop();
 
     assert_writable(&pool);

@@ -6,7 +6,7 @@ use std::error::Error;
 use parking_lot::Mutex;
 use tenure_sdk::model::Epoch;
 use tenure_sdk::sink::{BoxError, ErrorClass, SinkError, causes};
-use tenure_sink_postgres::statements::refused_login;
+use tenure_sink_postgres::statements::{misconfigured, refused_login};
 use tenure_sink_postgres::{Meaning, is_stale_session, refusal};
 
 use crate::library::{Adapter, ServerError};
@@ -63,7 +63,7 @@ pub fn of_call<A: Adapter>(error: BoxError, ours: Epoch) -> SinkError {
     refused.unwrap_or_else(|| match cause.meaning() {
         Meaning::Transient => SinkError::transient(cause),
         Meaning::Rejected => SinkError::Rejected(cause.into()),
-        Meaning::Misconfigured => SinkError::Misconfigured(cause.to_string()),
+        Meaning::Misconfigured => misconfigured(&cause.code, &cause.message),
     })
 }
 

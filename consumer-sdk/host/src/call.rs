@@ -182,7 +182,7 @@ pub struct Reply {
 #[error("{message}")]
 #[non_exhaustive]
 pub struct Failure {
-    /// One line, for operators.
+    /// One line, for operators. What may quote a record is among its [details](tenure::sdk::details).
     pub message: String,
     /// What the user's code wants for the record, if it raised the exception for that.
     pub decision: Option<Decision>,

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
 use tenure::backend::{CALLBACK_MAX, Combined, postgres_settings};
+use tenure::sdk::details::extend_summary;
 use tenure::sdk::grant::Grant;
 use tenure::sdk::sink::{
     Activity, BoxError, Claim, ErrorClass, Reconnect, Share, SinkError, handler_connections,
@@ -366,10 +367,10 @@ impl Tx {
         let terms = self.open.watch.terms();
         let may_have_idled = terms.is_some_and(|terms| self.opened_at.elapsed() > terms.idle_max);
         if code == "25P03" || (is_lost && follows_handler && may_have_idled) {
-            failure.message.push_str(IDLE_FIX);
+            failure.message = extend_summary(&failure.message, IDLE_FIX);
         }
         if code == "25P04" {
-            failure.message.push_str(TRANSACTION_FIX);
+            failure.message = extend_summary(&failure.message, TRANSACTION_FIX);
         }
         Err(failure)
     }

@@ -35,6 +35,6 @@ def _json_decoder(value_type: Any) -> Decode:
         try:
             return decode_json(b"null" if payload is None else payload)
         except InvalidRecord as error:
-            raise Reject(TOMBSTONE if payload is None else f"cannot decode JSON: {error}") from None
+            raise Reject(TOMBSTONE if payload is None else str(error)) from None
 
     return decode

@@ -1,10 +1,15 @@
 """Exceptions, and how they are described to Rust."""
 
+import os
+import sys
 import traceback
 from datetime import timedelta
 from typing import NamedTuple
 
 from ._native import Error
+
+# The coordinator gets no text after this separator. `details.rs` has the rules.
+DETAILS = "; details: "
 
 HAS_BEGUN = (
     "the fence begins the transaction before the handler, so set an isolation level on the pool, "
@@ -139,7 +144,20 @@ def describe(error: BaseException, code: str | None) -> str:
 
     if code:
         text += f" ({code})"
-    return " ".join(text.split()).encode(errors="backslashreplace").decode()
+    return _one_line(text)
+
+
+def report(error: BaseException, code: str | None, advice: str = "") -> str:
+    """Like `describe`, but a message that may quote a record follows a summary, as its details."""
+    if isinstance(error, Reject) and error.args and isinstance(error.args[0], BaseException):
+        error = error.args[0]
+    if isinstance(error, Reject | RetryAfter | Pause | Error):
+        return describe(error, code) + advice
+
+    kind = type(error).__name__
+    summary = _one_line(kind + _place(error) + (f" ({code})" if code else "") + advice)
+    message = describe(error, None).removeprefix(f"{kind}:").strip()
+    return summary + DETAILS + message if message else summary
 
 
 def summarize(error: BaseException) -> str:
@@ -148,3 +166,19 @@ def summarize(error: BaseException) -> str:
     if script:
         return f"{describe(Error(summary), None)} (see the exception)"
     return describe(error, None)
+
+
+def _place(error: BaseException) -> str:
+    """The innermost line of the application. If that is installed as a package, the outermost."""
+    places = []
+    for frame, line in traceback.walk_tb(error.__traceback__):
+        package = str(frame.f_globals.get("__name__")).partition(".")[0]
+        if package != __package__ and package not in sys.stdlib_module_names:
+            places.append(f"{frame.f_code.co_filename}:{line}")
+
+    own = [place for place in places if f"-packages{os.sep}" not in place] or places[:1]
+    return f" at {os.path.basename(own[-1])}" if own else ""
+
+
+def _one_line(text: str) -> str:
+    return " ".join(text.split()).encode(errors="backslashreplace").decode()

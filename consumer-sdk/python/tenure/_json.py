@@ -6,6 +6,7 @@ from typing import Any
 from pydantic import PydanticUserError, TypeAdapter, ValidationError
 from pydantic_core import ErrorDetails
 
+from ._errors import DETAILS
 from ._json_shape import Choices
 from ._native import InvalidRecord, Shape
 
@@ -22,22 +23,33 @@ class JsonDecoder:
 
         choices = Choices(adapter.core_schema)
         self._prepare = Shape(choices.all, choices.roots).prepare
+        self._names = {name for choice in choices.all for name in choice.members}
         self._declares_envelope = choices.has_member("schema") or choices.has_member("payload")
 
     def decode(self, record: bytes) -> Any:
-        """Raises `InvalidRecord`."""
+        """Raises `InvalidRecord` with the reason of a rejection."""
         try:
             return self._validate(self._prepare(record, not self._declares_envelope))
         except ValidationError as error:
-            reason = "; ".join(map(_describe, error.errors()))
+            problems = error.errors()
+            reason = self._summarize(problems[0]) + DETAILS + "; ".join(map(_describe, problems))
         except InvalidRecord as error:
-            reason = str(error)
+            reason = f"cannot decode JSON: {error}"
 
         # The type's own `schema` or `payload` may be a field of the envelope's payload.
         if self._declares_envelope:
             with suppress(InvalidRecord, ValidationError):
                 return self._validate(self._prepare(record, True))
         raise InvalidRecord(reason)
+
+    def _summarize(self, problem: ErrorDetails) -> str:
+        """A name that the type does not declare, such as the key of a dict, is data."""
+        steps = [
+            str(step) if isinstance(step, int) or step in self._names else "*"
+            for step in problem["loc"]
+        ]
+        place = f" at {'.'.join(steps)}" if steps else ""
+        return f"cannot decode JSON{place} ({problem['type']})"
 
 
 def _describe(problem: ErrorDetails) -> str:

@@ -15,7 +15,7 @@ from . import _effects, _fork
 from ._context import run_in
 from ._drivers.base import Callback, Connection, Driver
 from ._drivers.checkout import is_pool_timeout
-from ._errors import HAS_BEGUN, Diagnosis, decision_of, describe, ungroup
+from ._errors import HAS_BEGUN, Diagnosis, decision_of, describe, report, ungroup
 from ._log import log, log_failed_callback, log_failure, logger
 from ._middleware import Invocation, Middleware, around
 from ._native import Call, Error, Inbox, Message, is_transient, with_fields
@@ -38,6 +38,9 @@ SERIALIZATION_FAILURE = "40001"
 YIELD_SECONDS = 0.002
 
 STEP_NAMES = {"handle": "handler", "flush": "handler", "before": "before step", "decode": "decoder"}
+
+# These calls run only Tenure's statements. Any other can fail in the application's code or data.
+OWN_CALLS = {"run", "begin", "execute", "roll_back", "process_id", "renew_pool"}
 
 
 class Program(NamedTuple):
@@ -468,10 +471,13 @@ class Lane:
         else:
             diagnosis = diagnose(error, self._program.driver.store) or Diagnosis()
         cause = ungroup(error)
-        message, decision = describe(cause, diagnosis.code), decision_of(cause)
-        if call.kind == "handle" and diagnosis.code == ACTIVE_TRANSACTION and not decision:
-            message += f"; {HAS_BEGUN}"
-        described: Described = (message, decision, *diagnosis)
+        decision = decision_of(cause)
+        has_begun = call.kind == "handle" and diagnosis.code == ACTIVE_TRANSACTION and not decision
+        advice = f"; {HAS_BEGUN}" if has_begun else ""
+
+        message = describe(cause, diagnosis.code) + advice
+        reported = message if call.kind in OWN_CALLS else report(cause, diagnosis.code, advice)
+        described: Described = (reported, decision, *diagnosis)
 
         if self._step_name and not decision and not self._is_closing:
             failure = f"the {self._step_name} of {self._topic} failed"

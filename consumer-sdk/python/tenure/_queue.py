@@ -11,7 +11,7 @@ from itertools import groupby
 from time import monotonic
 from typing import Any, NamedTuple
 
-from ._errors import Reject, describe
+from ._errors import Reject, report
 from ._native import Error, effect_on_transaction
 from ._wires import diagnose, resolve
 
@@ -180,9 +180,10 @@ def failure_of(error: Exception, writes: list[Write]) -> Exception:
     """An error of the program, such as a missing parameter, is never a rejection."""
     rejects = any(write.rejects for write in writes)
     is_of_data = isinstance(error, UnicodeError) or type(error).__name__ == "DataError"
-    kind = Reject if rejects and (is_of_data or diagnose(error, "postgres")) else Error
+    diagnosis = diagnose(error, "postgres")
+    kind = Reject if rejects and (is_of_data or diagnosis) else Error
 
-    failure = kind(f"a queued write failed: {describe(error, None)}")
+    failure = kind(f"a queued write failed: {report(error, diagnosis.code if diagnosis else None)}")
     failure.__cause__ = error
     for statement in list(dict.fromkeys(str(write.statement) for write in writes))[:NAMED_MAX]:
         failure.add_note(f"queued: {' '.join(statement.split())[:200]}")

@@ -121,7 +121,7 @@ pub struct Settings {
     pub dead_letter_topic: Option<TopicName>,
     /// `TENURE_REPORT_REASONS`: whether the reasons of rejections, which may quote records, reach the coordinator. Default `on`.
     pub report_reasons: bool,
-    /// `TENURE_REPORT_RECORDS`: whether operators can read the keys, headers and values of letters through the coordinator.
+    /// `TENURE_REPORT_RECORDS`: whether the messages of errors, and the keys, headers and values of letters, reach the coordinator.
     /// Default `off`.
     pub report_records: bool,
     /// `TENURE_SECOND_OPINION`: whether the coordinator may try this member's failing or slow partitions on others, and

@@ -141,6 +141,14 @@ impl<S: FencedSink> Consumer<S> {
         self.member.parts.letter_store = Some(store);
     }
 
+    /// Keeps the [details](crate::details) of errors and reasons from the coordinator.
+    #[doc(hidden)]
+    pub fn withhold_details(&mut self) {
+        let Member { parts, session, extensions, .. } = &mut self.member;
+        extensions.withholding.client = Some(session.client.clone());
+        parts.reporter.set_withholding(extensions.withholding.clone());
+    }
+
     /// A handle with which another task shuts the consumer down.
     #[must_use]
     pub fn stopper(&self) -> Stopper {

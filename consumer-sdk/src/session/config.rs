@@ -9,6 +9,7 @@ use tenure_model::{
     Clock, GroupId, GroupSettings, InstanceId, LabelName, LeaseSettings, MemberId, TopicName,
 };
 
+use crate::details::Withholding;
 use crate::lease::{BootClock, LeaseCheck};
 
 /// Settings of a session.
@@ -67,6 +68,7 @@ pub(crate) struct Extensions {
     pub(crate) drain: Duration,
     /// Whether it may join without a topic.
     pub(crate) has_patterns: bool,
+    pub(crate) withholding: Withholding,
 }
 
 impl SessionConfig {

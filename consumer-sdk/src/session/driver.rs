@@ -117,6 +117,7 @@ impl Prepared {
             state,
             contact: Arc::default(),
             continue_for: extensions.continue_for,
+            withholding: extensions.withholding.clone(),
             may_drop_topics: false.into(),
             was_restored: false.into(),
             rollout: tokio::sync::watch::Sender::default(),

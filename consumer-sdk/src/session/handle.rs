@@ -10,6 +10,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::client::CoordinatorClient;
 use super::machine::Act;
+use super::withhold;
+use crate::details::Withholding;
 use crate::lease::Contact;
 use crate::rollout::Rollout;
 
@@ -43,6 +45,7 @@ pub(super) struct View {
     pub(super) state: RwLock<ViewState>,
     pub(super) contact: Arc<Contact>,
     pub(super) continue_for: Duration,
+    pub(super) withholding: Withholding,
     pub(super) may_drop_topics: AtomicBool,
     pub(super) was_restored: AtomicBool,
     pub(super) rollout: watch::Sender<Rollout>,
@@ -76,7 +79,9 @@ impl SessionHandle {
     }
 
     /// Reports a change of the member or of a grant. It is ignored if that grant was already lost or released.
-    pub fn act(&self, act: Act) {
+    pub fn act(&self, mut act: Act) {
+        withhold::apply(&self.view.withholding, &mut act);
+
         // An ended session has no use for it.
         let _sent = self.orders.send(Order::Act(act));
     }

@@ -15,6 +15,7 @@ pub mod machine;
 mod nodes;
 mod secret;
 mod wire;
+mod withhold;
 
 pub(crate) use client::Verdict;
 pub use client::{

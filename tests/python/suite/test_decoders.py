@@ -291,3 +291,15 @@ def test_long_malformed_record_is_rejected(filler):
     for start in [b"[1.50, ", b'[1.50, "', b'{"schema":']:
         with pytest.raises(Reject):
             decoder_for(list[Decimal])(start + filler * 50_000)
+
+
+def test_summary_of_a_rejection_names_only_declared_fields() -> None:
+    class Wallet(BaseModel):
+        cards: dict[str, list[int]]
+
+    with pytest.raises(Reject) as rejection:
+        decoder_for(Wallet)(b'{"cards": {"4111": [1, "x"]}}')
+
+    summary, _, details = str(rejection.value).partition("; details: ")
+    assert summary == "cannot decode JSON at cards.*.1 (int_parsing)"
+    assert details.startswith("cards: 4111: 1: ")

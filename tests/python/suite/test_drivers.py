@@ -392,7 +392,7 @@ def test_failure_in_an_autoflush_is_described_by_its_cause(db):
         tx.add(Bill(id=2**40))
         tx.query(Bill).count()
 
-    with pytest.raises(AssertionError, match=r"DataError: .*integer out of range \(22003\)"):
+    with pytest.raises(AssertionError, match=r"DataError .*\(22003\).*integer out of range"):
         drill(db, stacks.SESSIONS[0], body)
 
 

@@ -257,7 +257,7 @@ def yields(_, tx: psycopg.Connection):
         (rejects_a_grouped_outage, "57014"),
         (closes_session, "permanently closed"),
         (leaves_no_transaction, "a handler must not end its transaction"),
-        (exits, "SystemExit: bad"),
+        (exits, r"SystemExit at test_handlers\.py:\d+; details: bad"),
         (yields, "generator that never ran"),
     ],
 )

@@ -63,7 +63,7 @@ def test_exception_reaches_the_operator_and_is_retried(db, start):
     topic = Topic()
     topic.produce(range(3))
     start("fail", topic).prints('raise ValueError("no such customer")')
-    topic.why_shows("ValueError: no such customer")
+    topic.why_shows("ValueError at ")
 
     Path("disarmed").touch()
     audit(db, range(3))

@@ -23,7 +23,7 @@ pub(super) fn repeated_failure_is_logged_once_and_reported_without_secrets(drive
         pipeline
             .submit(partition, &Script::at(Handler).sleep(Duration::from_millis(1)).fail(ERROR));
     }
-    let worker = driver.start(&pipeline, &[LONG_PAUSES]);
+    let worker = driver.start(&pipeline, &[LONG_PAUSES, ("TENURE_REPORT_RECORDS", "on")]);
 
     eventually(|| count(&worker, "sleepers="), |calls| *calls >= 6);
     pipeline.why_shows(REDACTED);

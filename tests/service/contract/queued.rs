@@ -47,7 +47,7 @@ pub(super) fn failing_write_blames_only_its_record_behind_a_pooler(driver: Drive
     let _worker = driver.start(&pipeline, &[("DATABASE_URL", &url)]);
 
     pipeline.audit();
-    let named = "SELECT count(*) FROM tenure_dead_letter WHERE reason LIKE 'a queued write failed%not-null%'";
+    let named = "SELECT count(*) FROM tenure_dead_letter WHERE reason LIKE '%a queued write failed%not-null%'";
     assert_eq!(pipeline.db.sql(named), "6");
 }
 

@@ -113,7 +113,10 @@ fn operator_selects_shows_retries_and_discards_letters() {
     letters(&pipeline, "discard", &["--id", &id, "-r", "it's $$ 100% garbage"]);
     letters(&pipeline, "retry", &["--all", "-r", "fixed"]);
     pipeline.db.reaches(BILLS, "-5 -1 4 6");
-    pipeline.db.reaches("SELECT record_offset, reason FROM tenure_dead_letter", "2|still broken");
+    pipeline.db.reaches(
+        "SELECT record_offset, reason FROM tenure_dead_letter",
+        "2|an error in the handler; details: still broken",
+    );
     assert_eq!(pipeline.db.sql(DEFERRED), "");
 }
 

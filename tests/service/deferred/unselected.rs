@@ -71,7 +71,7 @@ fn due_record_that_no_handler_selects_becomes_a_letter_on_every_database() {
         pipeline.db.reaches(DEFERRED, "");
         assert_eq!(pipeline.db.sql(LETTERS), "0 1");
         let reasons = pipeline.db.sql("SELECT DISTINCT reason FROM tenure_dead_letter");
-        assert_eq!(reasons, r#"no handler selects the record: header "type" is absent"#);
+        assert_eq!(reasons, r#"no handler selects the record; details: header "type" is absent"#);
         running.stop();
     }
 

@@ -10,6 +10,8 @@ use tenure_harness::process::Process;
 
 use crate::embedded::{Embed, RUNTIME, TIMEOUT, bills_pipeline, start};
 
+const VALUES: (&str, &str) = ("TENURE_REPORT_RECORDS", "on");
+
 const HEADERS: [(&str, &str); 5] = [
     ("type", "created"),
     ("__TypeId__", "OrderCreated"),
@@ -150,9 +152,11 @@ fn record_that_seems_meant_is_skipped_and_reported_where_no_letter_can_be_stored
         Topic::raw(&pipeline.name).when_field("type", "created")
     };
 
-    let service = without_letters.service::<postgres::Tx>(&[("TENURE_DEAD_LETTERS_IN_A_ROW", "0")]);
+    let service =
+        without_letters.service::<postgres::Tx>(&[("TENURE_DEAD_LETTERS_IN_A_ROW", "0"), VALUES]);
     let _first = start(service.on(topic(&without_letters), ignore));
-    let _second = start(without_database.service::<NoTx>(&[]).on(topic(&without_database), ignore));
+    let _second =
+        start(without_database.service::<NoTx>(&[VALUES]).on(topic(&without_database), ignore));
 
     for pipeline in [&without_letters, &without_database] {
         let why = pipeline.why_shows("seemed meant for a handler");
@@ -171,7 +175,11 @@ fn log_and_why_show_examples_when_everything_is_skipped_unless_reasons_are_withh
         pipeline.flush();
 
         let mut command = Command::new(env!("CARGO_BIN_EXE_amount-service"));
-        command.envs(pipeline.variables()).env("TOPIC", &pipeline.name).env("KIND", "order");
+        command
+            .envs(pipeline.variables())
+            .env("TOPIC", &pipeline.name)
+            .env("KIND", "order")
+            .envs([VALUES]);
         let process = Process::spawn("amounts", command.env("TENURE_REPORT_REASONS", reasons));
         let why = pipeline.why_shows("no handler has selected any of the last 40 records");
         assert_eq!(why.contains(r#"field "kind" is "secret-19""#), reasons == "on", "{why}");

@@ -238,7 +238,7 @@ fn notices(page: &v1::ListLettersResponse) -> Vec<String> {
         let possible = [
             (
                 page.records_withheld,
-                "the service withholds keys, headers and values without TENURE_REPORT_RECORDS=on",
+                "the service withholds keys, headers, values and the details of errors without TENURE_REPORT_RECORDS=on",
             ),
             (
                 page.reasons_withheld,

@@ -12,7 +12,7 @@ use crate::deadline::Deadline;
 use crate::home::{Transaction, ensure_open};
 use crate::route::condition::Condition;
 use crate::route::delivery::Delivery;
-use crate::route::rejection::is_skip;
+use crate::route::rejection::{foreign, is_skip};
 use crate::route::sharing::Sharing;
 use crate::route::{Entry, Route, Value};
 
@@ -120,9 +120,12 @@ where
         Box::pin(async move {
             let mut values = Vec::with_capacity(records.len());
             for record in records {
-                let decoded =
-                    self.deadline.limit("decoder", record, self.topic.run_decoder(record));
-                values.push(decoded.await.unwrap_or_else(|overdue| Err(overdue.into())));
+                let call = self.topic.run_decoder(record);
+                let decoded = match self.deadline.limit("decoder", record, call).await {
+                    Ok(decoded) => decoded.map_err(|error| foreign::of_code("decoder", error)),
+                    Err(overdue) => Err(overdue.into()),
+                };
+                values.push(decoded);
                 // After an outage, the next call would probably wait for it too.
                 if matches!(values.last(), Some(Err(error)) if !is_skip(error)) {
                     break;
@@ -151,7 +154,10 @@ where
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
         let record = Arc::clone(&entry.record);
         let step = self.topic.run_before(entry);
-        Box::pin(async move { self.deadline.limit("before step", &record, step).await? })
+        Box::pin(async move {
+            let prepared = self.deadline.limit("before step", &record, step).await?;
+            prepared.map_err(|error| foreign::of_code("before step", error))
+        })
     }
 
     fn takes_batches(&self) -> bool {
@@ -168,12 +174,14 @@ where
 
     fn handle<'a>(&'a self, transaction: &'a mut X, entries: Vec<Entry>) -> Handled<'a> {
         let messages: Vec<_> = entries.into_iter().map(|entry| self.topic.message(entry)).collect();
+        let mark = |error: BoxError| foreign::of_code("handler", error);
+
         match &self.call {
             Call::PerBatch(call) => Box::pin(async move {
                 ensure_open(transaction).await?;
 
                 messages.iter().for_each(|message| message.record.note_call());
-                call(messages, transaction).await
+                call(messages, transaction).await.map_err(mark)
             }),
             Call::PerMessage(call) => Box::pin(async move {
                 let run = transaction.run().cloned();
@@ -186,7 +194,7 @@ where
                     let record = Arc::clone(&message.record);
                     record.note_call();
                     let span = message.span();
-                    call(message, transaction).instrument(span).await?;
+                    call(message, transaction).instrument(span).await.map_err(mark)?;
 
                     // The callbacks of a record precede the call of the next.
                     if let Some(run) = run.as_ref().filter(|_| record.has_callbacks()) {

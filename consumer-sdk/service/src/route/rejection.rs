@@ -1,6 +1,7 @@
 //! The errors with which the user's code rejects, defers or skips a record, and what any error means for its record.
 
 mod decided;
+pub(crate) mod foreign;
 
 use std::error::Error;
 use std::time::Duration;
@@ -21,11 +22,13 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// The record goes to the dead-letter table, and the handler's writes for it are rolled back. If a batch handler returns
 /// it, the batch is split until the record is found. Every other error is retried.
 ///
+/// Operators see a reason that is a text. Of an error, they see the type and the code, and the table keeps its message.
+///
 /// Pass a database error itself, or in a wrapper that is transparent or returns it from `source()`: an outage is then
 /// recognized and retried. Any other wrapper hides an outage, as the error's text does. A handler whose transaction has lost
 /// its connection is always retried.
 pub fn reject(reason: impl Into<BoxError>) -> anyhow::Error {
-    decide(Decision::Reject, Some(reason.into()))
+    decide(Decision::Reject, Some(foreign::of_reason(reason.into())))
 }
 
 /// Creates the error with which a decoder, a `before` step or a handler defers a record.

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tenure_sdk::HandlerError;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::source::Record;
+use tenure_sdk::{HandlerError, details};
 
 use super::loans::Loans;
 use super::new_types::NewTypes;
@@ -138,9 +138,9 @@ impl<'a, X: Transaction> Context<'a, X> {
 
 fn decoder_failure(record: &Record, error: &BoxError) -> BoxError {
     let offset = record.offset;
-    let text = rejection::describe(&**error);
-    let advice = "if the record is invalid, reject it in the decoder";
-    let cause = format!("the decoder failed at offset {offset}: {text}; {advice}");
+    let text = format!("the decoder failed at offset {offset}: {}", rejection::describe(&**error));
+    let advice = "; if the record is invalid, reject it in the decoder";
+    let cause = details::extend_summary(&text, advice);
 
     match HandlerError::pause_of(&**error) {
         Some(length) => HandlerError::pause_for(length, cause).into(),

@@ -12,7 +12,7 @@ use super::{Context, Worker};
 use crate::calls::Calls;
 use crate::home::{Home, Transaction};
 use crate::route::Item;
-use crate::route::rejection::{Fate, Verdict, describe};
+use crate::route::rejection::{Fate, Verdict, describe, foreign};
 use crate::unfenced::{self, Consequence, consequence};
 
 /// Why a transaction did not commit.
@@ -102,7 +102,8 @@ impl<X: Transaction> Context<'_, X> {
 
         // The recorder keeps the class. It also knows of an outage that the handler has turned into text.
         let cause = match error {
-            SinkError::Rejected(cause) | SinkError::Transient { source: cause, .. } => cause,
+            SinkError::Rejected(cause) => foreign::of_refusal(cause, &self.worker.home),
+            SinkError::Transient { source, .. } => source,
             SinkError::Misconfigured(_) => error.into(),
             SinkError::Unknown(_) => return Failure::Sink(error.into()),
             SinkError::Fenced { .. }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tenure_sdk::details;
 use tenure_sdk::model::TopicName;
 use tenure_sdk::report::SkippedRecords;
 use tenure_sdk::source::Record;
@@ -71,10 +72,10 @@ impl Skips {
         }
 
         if let Some((unselected, record)) = last.filter(|_| self.shows_values) {
-            known.figures.last = unselected.describe(record);
+            known.figures.last = example(unselected, record);
         }
         if let Some((unselected, record)) = last_near_miss.filter(|_| self.shows_values) {
-            known.figures.last_near_miss = unselected.describe(record);
+            known.figures.last_near_miss = example(unselected, record);
         }
     }
 
@@ -91,6 +92,10 @@ impl Skips {
         }
         report
     }
+}
+
+fn example(unselected: &Unselected, record: &Record) -> String {
+    details::join("the conditions do not hold", unselected.describe(record))
 }
 
 impl Examples {

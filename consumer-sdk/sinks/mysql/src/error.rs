@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use sqlx::Error;
 use sqlx::error::DatabaseError;
 use sqlx::mysql::MySqlDatabaseError;
+use tenure_sdk::details;
 use tenure_sdk::sink::{ErrorClass, LOGIN_FAILED, Recorder, SinkError};
 
 /// Numbers of what may pass.
@@ -21,6 +22,9 @@ const OF_DATA: [u16; 10] = [1118, 1153, 1242, 1265, 1366, 1390, 1525, 3819, 3988
 
 /// Faults of the schema that have a SQLSTATE of the data: an exhausted `AUTO_INCREMENT`, an ambiguous column.
 const OF_SCHEMA: [u16; 2] = [167, 1052];
+
+/// Errors whose message has only the names of tables, columns, routines and users. Any other may quote a statement.
+const OF_NAMES: [u16; 8] = [167, 1052, 1054, 1142, 1143, 1146, 1305, 1364];
 
 /// Meaning of an error before COMMIT was sent: nothing was written, once the transaction is rolled back.
 ///
@@ -138,6 +142,9 @@ fn describe(error: &Error) -> String {
     };
     let start = if fix.is_empty() { "" } else { LOGIN_FAILED };
     match database_error(error) {
+        Some(cause) if fix.is_empty() && !OF_NAMES.contains(&cause.number()) => {
+            details::join(format_args!("error {}", cause.number()), cause.message())
+        }
         Some(cause) => format!("{start}{} ({}){fix}", cause.message(), cause.number()),
         None => format!("{start}{error}{fix}"),
     }

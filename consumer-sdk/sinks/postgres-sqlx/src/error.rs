@@ -6,7 +6,7 @@ use sqlx::postgres::PgDatabaseError;
 use sqlx::{Error, PgPool};
 use tenure_adapter::class_of;
 use tenure_sdk::sink::{ErrorClass, LOGIN_FAILED, Recorder, SinkError, causes};
-use tenure_sink_postgres::statements::{TLS_FIX, refused_login};
+use tenure_sink_postgres::statements::{TLS_FIX, misconfigured, refused_login};
 
 /// Classifies an error before `COMMIT`, when nothing was written, by its SQLSTATE as in `tenure-sink-postgres`. Without
 /// a SQLSTATE, a broken or unavailable connection is `Transient`, and a value that does not fit is `Rejected`.
@@ -16,9 +16,7 @@ pub fn classify(error: Error) -> SinkError {
     Recorder::record_in_handler(match (class, server_error(&error)) {
         (Some(ErrorClass::Transient), _) => SinkError::transient(error),
         (Some(ErrorClass::Data), _) => SinkError::Rejected(Box::new(error)),
-        (_, Some(cause)) => {
-            SinkError::Misconfigured(format!("{} ({})", cause.message(), cause.code()))
-        }
+        (_, Some(cause)) => misconfigured(cause.code(), cause.message()),
         (_, None) => SinkError::Misconfigured(error.to_string()),
     })
 }

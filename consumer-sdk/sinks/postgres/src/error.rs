@@ -12,7 +12,7 @@ use tokio_postgres::types::WrongType;
 
 use crate::settings::refusal;
 use crate::sqlstate::Meaning;
-use crate::statements::{TLS_FIX, refused_login};
+use crate::statements::{TLS_FIX, misconfigured, refused_login};
 
 /// The driver's own errors that depend on the values of a record. It exposes their kind only as text.
 const OF_DATA: [&str; 4] = [
@@ -55,7 +55,10 @@ pub fn classify(error: Error) -> SinkError {
     Recorder::record_in_handler(match meaning(&error) {
         Meaning::Transient => SinkError::transient(error),
         Meaning::Rejected => SinkError::Rejected(Box::new(error)),
-        Meaning::Misconfigured => SinkError::Misconfigured(describe(&error)),
+        Meaning::Misconfigured => match error.as_db_error() {
+            Some(cause) => misconfigured(cause.code().code(), cause.message()),
+            None => SinkError::Misconfigured(describe(&error)),
+        },
     })
 }
 

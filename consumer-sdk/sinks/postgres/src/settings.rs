@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tenure_model::{Epoch, NextOffset};
+use tenure_sdk::details::extend_summary;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::lease::Lease;
 use tenure_sdk::sink::{CallLimits, FenceRow, Fencing, SinkError, Takeover, check_table};
@@ -227,8 +228,9 @@ pub fn refusal(ours: Epoch, code: &str, message: &str, detail: Option<&str>) -> 
         return Some(SinkError::transient(refusal));
     }
     let next_step = sql::next_step(code);
-    (!next_step.is_empty())
-        .then(|| SinkError::Misconfigured(format!("{message} ({code}){next_step}")))
+    (!next_step.is_empty()).then(|| {
+        SinkError::Misconfigured(extend_summary(&format!("{message} ({code})"), next_step))
+    })
 }
 
 #[cfg(test)]

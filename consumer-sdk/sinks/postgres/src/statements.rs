@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tenure_model::NextOffset;
+use tenure_sdk::details;
 use tenure_sdk::grant::Grant;
 pub use tenure_sdk::sink::rows::{Columns, Rows, fence_row};
 use tenure_sdk::sink::rows::{leader_epoch, text};
@@ -296,6 +297,23 @@ pub fn refused_login(code: &str, message: &str) -> Option<SinkError> {
         return None;
     };
     Some(SinkError::Misconfigured(format!("{LOGIN_FAILED}{message} ({code}); {fix}")))
+}
+
+/// The error for a SQLSTATE that means [`Meaning::Misconfigured`]. A message that can have more than names becomes a detail.
+#[must_use]
+pub fn misconfigured(code: &str, message: &str) -> SinkError {
+    let text = format!("{message} ({code})");
+    let has_only_names = match code.get(..2).unwrap_or_default() {
+        // A syntax error, an invalid name and an undefined object quote the statement or an argument.
+        "42" => !matches!(code, "42601" | "42602" | "42704"),
+        "0A" | "22" | "23" | "25" | "28" | "3D" | "3F" | "54" | "55" | "TN" => true,
+        _ => false,
+    };
+
+    if has_only_names {
+        return SinkError::Misconfigured(text);
+    }
+    SinkError::Misconfigured(details::join(format_args!("error {code}"), text))
 }
 
 impl From<Meaning> for ErrorClass {

@@ -1,6 +1,7 @@
 //! What an error of SQLite means.
 
 use rusqlite::{Error, ErrorCode as Code, ffi};
+use tenure_sdk::details;
 use tenure_sdk::sink::{ErrorClass, SinkError};
 
 /// Meaning of an error before COMMIT was sent: nothing was written.
@@ -14,6 +15,9 @@ pub(crate) fn classify(error: Error) -> SinkError {
         SinkError::Rejected(Box::new(error))
     } else if class == ErrorClass::Transient {
         SinkError::transient(error)
+    } else if matches!(error, Error::SqlInputError { .. }) {
+        // Its message has the whole statement.
+        SinkError::Misconfigured(details::join("a statement is invalid", error))
     } else {
         SinkError::Misconfigured(error.to_string())
     }

@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use tenure_sdk::details;
 use tenure_sdk::letters::wire;
 use tenure_sdk::model::limits::NAME_BYTES_MAX;
 use tenure_sdk::redact::redact_urls;
+
+use super::Disclosure;
 
 /// Letters of further groups count only toward the total.
 const GROUPS_MAX: usize = 10_000;
@@ -17,19 +20,20 @@ pub(super) struct Reason {
 }
 
 impl Reason {
-    /// With a limit, the reason also loses the secrets of its URLs.
-    pub(super) fn new(stored: &str, bytes_max: Option<usize>) -> Self {
-        let Some(bytes_max) = bytes_max else {
+    /// With a limit, the reason also loses the secrets of its URLs. Its details are as private as its record.
+    pub(super) fn new(stored: &str, disclosure: Disclosure) -> Self {
+        let Some(bytes_max) = disclosure.reason_bytes_max() else {
             return Self { text: stored.to_owned(), is_cut: false };
         };
 
-        let mut text = redact_urls(stored);
+        let summary = if disclosure.has_records() { None } else { details::remove(stored) };
+        let mut text = redact_urls(summary.as_deref().unwrap_or(stored));
         let is_cut = text.len() > bytes_max;
         text.truncate(text.floor_char_boundary(bytes_max));
         Self { text, is_cut }
     }
 
-    /// The start of the text with `#` for each word that has a digit, such as an ID. It is the same on every route.
+    /// The start of the text with `#` for each word that has a digit, such as an ID. Without details, it is the same on every route.
     fn pattern(&self) -> String {
         let is_separator = |each: char| !each.is_alphanumeric() && each != '-';
         let text = redact_urls(&self.text);
@@ -67,11 +71,15 @@ impl Filter {
     }
 
     pub(super) fn selects(&self, reason: &Reason) -> bool {
-        // The text may come from a list through the cluster, which hides the secrets of URLs.
+        // The text may come from a list through the cluster, which hides the secrets of URLs and the details.
         let is_in_redacted =
             || self.typed.contains("***") && self.is_in(&redact_urls(&reason.text));
+        let is_in_summary = || details::remove(&reason.text).is_some_and(|text| self.is_in(&text));
 
-        (self.is_in(&reason.text) || is_in_redacted() || self.names_group_of(reason))
+        (self.is_in(&reason.text)
+            || is_in_redacted()
+            || is_in_summary()
+            || self.names_group_of(reason))
             && self.key.as_ref().is_none_or(|key| key == reason.pattern().as_bytes())
     }
 
@@ -156,7 +164,7 @@ mod tests {
 
     fn selects(matching: &str, reason: &str) -> bool {
         let selection = wire::LetterSelection { matching: matching.into(), ..Default::default() };
-        Filter::of(&selection).unwrap().selects(&Reason::new(reason, None))
+        Filter::of(&selection).unwrap().selects(&Reason::new(reason, Disclosure::Whole))
     }
 
     #[test]
@@ -169,6 +177,11 @@ mod tests {
             ("order #", "order #7", true),
             (r"# errors\nprice\u{1b}", "2 errors\nprice\u{1b}", true),
             ("//***@h/?*** is", "https://ann:pw@h/?key=k is gone", true),
+            (
+                "JSON: unknown variant, at line",
+                "cannot decode JSON: unknown variant `x` at line 1 column 3",
+                true,
+            ),
             ("new", r"C:\new", true),
             ("über 😀", r"\u00dcber \ud83d\ude00", true),
             (r"\u{", r"a\u", false),

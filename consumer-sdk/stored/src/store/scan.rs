@@ -163,7 +163,7 @@ impl Store<'_> {
     /// Decodes a [`Self::reason_column`].
     pub(super) fn reason(&self, row: &Columns, at: usize) -> Result<Reason, BoxError> {
         let stored = hex::decode(text(row, at).unwrap_or_default())?;
-        Ok(Reason::new(&String::from_utf8_lossy(&stored), self.disclosure.reason_bytes_max()))
+        Ok(Reason::new(&String::from_utf8_lossy(&stored), self.disclosure))
     }
 }
 

@@ -165,6 +165,9 @@ impl<X: Transaction> Plan<X> {
         }
         let builder = configure.into_iter().fold(builder, |builder, change| change(builder));
         let mut consumer = home.attach(builder).build()?;
+        if !settings.report_records {
+            consumer.withhold_details();
+        }
 
         let policy = PolicyInputs {
             settings: &settings,

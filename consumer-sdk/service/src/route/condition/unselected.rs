@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
+use tenure_sdk::details;
 use tenure_sdk::source::Record;
 
 use super::{Condition, header};
@@ -28,7 +29,7 @@ impl Unselected {
 
     /// The reason of the record's dead letter.
     pub(crate) fn reason(&self, record: &Record) -> String {
-        format!("{self}: {}", self.describe(record))
+        details::join(self, self.describe(record))
     }
 
     /// What the record has in the places that the conditions examine.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use tenure_sdk::HandlerError;
 use tenure_sdk::finished::Marker;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{BoxError, ErrorClass, Recorder, Role, SinkError};
+use tenure_sdk::{HandlerError, details};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -248,8 +248,8 @@ async fn spawned(
         Ok(written) => {
             written.map_err(|error| *error.downcast().expect("a write fails with a sink's error"))
         }
-        Err(error) => {
-            Err(SinkError::Rejected(format!("the handler has ended abnormally: {error}").into()))
-        }
+        Err(error) => Err(SinkError::Rejected(
+            details::join("the handler has ended abnormally", error).into(),
+        )),
     }
 }

@@ -4,6 +4,7 @@
 //! That offset commits only after its handler: a run that ends earlier drops the transaction, which rolls it back.
 
 use tenure_model::NextOffset;
+use tenure_sdk::details;
 use tenure_sdk::sink::{SinkError, describe};
 
 use super::Part;
@@ -95,7 +96,9 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         let claims_rollback = is_conflict::<D>(&error)
             || !matches!(error, SinkError::Unknown(_) | SinkError::Fenced { .. });
         if claims_rollback && !is_unchanged(driver, from).await {
-            return Err(SinkError::Unknown(describe(&error).into()));
+            let text =
+                details::join("a commit, or the fence after it, has failed", describe(&error));
+            return Err(SinkError::Unknown(text.into()));
         }
         Err(error)
     }

@@ -50,10 +50,8 @@ impl Listing {
     /// Adds the letter of `record`, which was rejected at `time_unix_ms`.
     pub fn add(&mut self, record: &Record, reason: &str, time_unix_ms: u64) {
         let skipped = reason.starts_with(SKIPPED_PREFIX);
-        let reason = Reason::new(
-            if self.disclosure.has_reasons() { reason } else { "" },
-            self.disclosure.reason_bytes_max(),
-        );
+        let reason =
+            Reason::new(if self.disclosure.has_reasons() { reason } else { "" }, self.disclosure);
         let id = record.idempotency_key();
 
         let is_selected = selects(&self.selection, record, &id, time_unix_ms)

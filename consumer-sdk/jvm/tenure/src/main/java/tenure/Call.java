@@ -28,7 +28,15 @@ record Call(
     IS_WAITING,
     CHAIN,
     RENEW_POOL,
-    PROCESS_ID
+    PROCESS_ID;
+
+    /** Whether it runs only Tenure's statements. Any other can fail in the application's data. */
+    boolean isOwn() {
+      return switch (this) {
+        case RUN, BEGIN, EXECUTE, ROLL_BACK, CLOSE, IS_WAITING, RENEW_POOL, PROCESS_ID -> true;
+        case DECODE, BEFORE, HANDLE, COMMIT, CHAIN -> false;
+      };
+    }
   }
 
   private static final List<Kind> KINDS = List.of(Kind.values());

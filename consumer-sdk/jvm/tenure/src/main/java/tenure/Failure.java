@@ -16,6 +16,8 @@ import java.util.Set;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.postgresql.util.PSQLException;
 import org.postgresql.util.ServerErrorMessage;
@@ -31,6 +33,9 @@ record Failure(
     long delayMs,
     @Nullable Diagnosis diagnosis,
     boolean isPoolTimeout) {
+  /** The coordinator gets no text after this separator. {@code details.rs} has the rules. */
+  static final String DETAILS = "; details: ";
+
   /** HikariCP closes a connection after this error, although it works. */
   static final String FEATURE_NOT_SUPPORTED = "0A000";
 
@@ -43,6 +48,13 @@ record Failure(
 
   /** Bounds the search, because a batch has an exception for each of its statements. */
   private static final int CAUSES_MAX = 100;
+
+  /** The classes of Tenure and of common libraries. */
+  private static final Pattern LIBRARY =
+      Pattern.compile(
+          "tenure\\.([A-Z]|spring\\.internal\\.)|(java|javax|jakarta|jdk|sun|kotlin|okhttp3|feign"
+              + "|tools\\.jackson|com\\.(sun|zaxxer|fasterxml)|io\\.(confluent|micrometer)"
+              + "|org\\.(apache|hibernate|jooq|postgresql|springframework))\\.");
 
   /**
    * The fields of a database error. The server's message has no row values, unlike that of the
@@ -86,6 +98,29 @@ record Failure(
     int end = text.indexOf("\n\n");
     return (end < 0 ? text : text.substring(0, end) + " (see the exception)")
         .replaceAll("\\s+", " ");
+  }
+
+  /** Returns the type, the place in the application and the SQLSTATE, which quote no record. */
+  String typeAndPlace(Throwable error) {
+    String place =
+        Stream.of(error.getStackTrace())
+            .filter(frame -> !LIBRARY.matcher(frame.getClassName()).lookingAt())
+            .findFirst()
+            .map(frame -> " at " + frame.getFileName() + ":" + frame.getLineNumber())
+            .orElse("");
+    return error.getClass().getSimpleName() + place + codeOf(diagnosis);
+  }
+
+  /** Turns a message that may quote a record into the details of a summary. */
+  Failure withSummary(Throwable thrown) {
+    Throwable error = unwrap(thrown);
+    if (isDecision() || error instanceof TenureException) {
+      return this;
+    }
+
+    String details = causeOf(error, diagnosis).replaceAll("\\s+", " ").strip();
+    String text = typeAndPlace(error) + (details.isEmpty() ? "" : DETAILS + details);
+    return new Failure(text, decision, delayMs, diagnosis, isPoolTimeout);
   }
 
   boolean isDecision() {
@@ -165,15 +200,21 @@ record Failure(
   static String describe(Throwable error, @Nullable Diagnosis diagnosis) {
     String text = Objects.toString(error.getMessage(), "");
     if (text.isEmpty() || (decisionOf(error).isEmpty() && !(error instanceof TenureException))) {
-      String cause =
-          diagnosis != null && diagnosis.message() != null
-              ? diagnosis.message()
-              : text.lines().findFirst().orElse("");
+      String cause = causeOf(error, diagnosis);
       text = error.getClass().getSimpleName() + (cause.isEmpty() ? "" : ": " + cause);
     }
-    return (diagnosis == null ? text : text + " (" + diagnosis.code() + ")")
-        .replaceAll("\\s+", " ")
-        .strip();
+    return (text + codeOf(diagnosis)).replaceAll("\\s+", " ").strip();
+  }
+
+  private static String causeOf(Throwable error, @Nullable Diagnosis diagnosis) {
+    if (diagnosis != null && diagnosis.message() != null) {
+      return diagnosis.message();
+    }
+    return Objects.toString(error.getMessage(), "").lines().findFirst().orElse("");
+  }
+
+  private static String codeOf(@Nullable Diagnosis diagnosis) {
+    return diagnosis == null ? "" : " (" + diagnosis.code() + ")";
   }
 
   private static List<Diagnosis> diagnoses(Throwable thrown) {

@@ -18,6 +18,7 @@ import com.fasterxml.jackson.databind.json.JsonMapper;
 import com.fasterxml.jackson.datatype.jsr310.JavaTimeModule;
 import java.io.IOException;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
@@ -52,10 +53,7 @@ final class Json<T> implements Decoder<T> {
     NativeLibrary.load();
     reader = MAPPER.readerFor(type);
 
-    List<String> names =
-        MAPPER.getDeserializationConfig().introspect(type).findProperties().stream()
-            .map(BeanPropertyDefinition::getName)
-            .toList();
+    List<String> names = propertiesOf(type);
     mayBeEnvelope =
         names.isEmpty()
             || type.isContainerType()
@@ -111,13 +109,43 @@ final class Json<T> implements Decoder<T> {
       // The record is not at fault.
       throw unusableType;
     } catch (IOException | NumberFormatException invalid) {
-      throw new Reject("cannot decode JSON: " + describe(invalid));
+      throw new Reject(summarize(invalid) + Failure.DETAILS + describe(invalid));
     }
 
     if (value == null) {
       throw new Reject("cannot decode JSON: the record is null");
     }
     return value;
+  }
+
+  private static List<String> propertiesOf(JavaType type) {
+    return MAPPER.getDeserializationConfig().introspect(type).findProperties().stream()
+        .map(BeanPropertyDefinition::getName)
+        .toList();
+  }
+
+  private static String summarize(Exception error) {
+    String place = "";
+    if (error instanceof JsonMappingException mapping && !mapping.getPath().isEmpty()) {
+      Stream<String> path = mapping.getPath().stream().map(Json::declaredName);
+      place = " at " + path.collect(Collectors.joining("."));
+    }
+    return "cannot decode JSON" + place + " (" + error.getClass().getSimpleName() + ")";
+  }
+
+  /** A name that its class does not declare, such as the key of a map, is data. */
+  private static String declaredName(JsonMappingException.Reference step) {
+    String name = step.getFieldName();
+    Object owner = step.getFrom();
+    if (name == null) {
+      return String.valueOf(step.getIndex());
+    }
+    if (owner == null || owner instanceof Map<?, ?>) {
+      return "*";
+    }
+
+    Class<?> type = owner instanceof Class<?> known ? known : owner.getClass();
+    return propertiesOf(MAPPER.constructType(type)).contains(name) ? name : "*";
   }
 
   private static String describe(Exception error) {

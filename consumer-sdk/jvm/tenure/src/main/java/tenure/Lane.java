@@ -392,8 +392,9 @@ final class Lane {
         Failure.of(
             error,
             connection != null && call.kind() != Call.Kind.COMMIT && Sql.isClosed(connection));
+    Failure reported = call.kind().isOwn() ? failure : failure.withSummary(error);
     if (call.entries().isEmpty() || failure.isDecision() || isClosing) {
-      return failure;
+      return reported;
     }
 
     String code =
@@ -410,7 +411,7 @@ final class Lane {
     } else {
       Log.failure(Level.ERROR, plan.group, message, text, error);
     }
-    return failure;
+    return reported;
   }
 
   private Call.Entry select(Call.Entry entry) {

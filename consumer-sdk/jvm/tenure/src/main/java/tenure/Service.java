@@ -382,6 +382,16 @@ public final class Service implements AutoCloseable {
   }
 
   /**
+   * Describes an exception for a framework that passes it on as text, as in a reason or to {@link
+   * #noteAbsorbed}. The coordinator gets its type, its place and its SQLSTATE, and {@code details}
+   * only with {@code TENURE_REPORT_RECORDS=on}.
+   */
+  public static String describe(Throwable error, String details) {
+    NativeLibrary.load();
+    return Failure.of(error, false).typeAndPlace(error) + Failure.DETAILS + details;
+  }
+
+  /**
    * Reports that a framework's error handler has absorbed the failure of a record. In a rollout, it
    * counts as rejected if the running call commits, and as deferred otherwise.
    *

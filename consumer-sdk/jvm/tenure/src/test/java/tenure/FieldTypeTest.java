@@ -450,6 +450,17 @@ class FieldTypeTest {
     Fixture.assertContains(rejection.getMessage(), "v.1: \"1\" is not the name of a constant");
   }
 
+  record Wallet(Map<String, List<Integer>> cards) {}
+
+  @Test
+  void summaryOfAReasonNamesOnlyDeclaredFields() {
+    RawRecord record = recordOf("{\"cards\": {\"4111\": [1, \"x\"]}}");
+    Reject rejection = assertThrows(Reject.class, () -> Decoder.json(Wallet.class).decode(record));
+
+    Fixture.assertContains(
+        rejection.getMessage(), "cannot decode JSON at cards.*.1 (", "; details: cards.4111.1: ");
+  }
+
   @Test
   void timeOutOfRangeIsRejectedOutsideAnObjectToo() {
     RawRecord record = recordOf("[2023,2,30]");

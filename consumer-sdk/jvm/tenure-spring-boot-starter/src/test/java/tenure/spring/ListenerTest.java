@@ -276,7 +276,8 @@ class ListenerTest extends World {
     assertThat(notes()).containsExactly("number 1", "number 3");
     assertThat(letters()).singleElement().asString().startsWith("NumberFormatException");
     assertThat(Registry.INSTANCES).as("deserializers, which cache schemas").hasValueLessThan(3);
-    awaitLog("the registry is down; if that means invalid data, add the exception to rejectOn");
+    awaitLog("if that means invalid data, add the exception to rejectOn");
+    awaitLog("the registry is down");
   }
 
   static class RejectingAnyFailure {

@@ -224,10 +224,10 @@ class NackTest extends World {
   @ParameterizedTest
   @CsvSource({
     "method, nack after tenure.spring.NackTest$Store.save failed",
-    "entity, Store.save failed: new row for relation",
-    "statement, nack after a statement failed: division by zero",
-    "throw, nack; the call then failed with IllegalStateException: no stock",
-    "interceptor, nack; the call then failed with IllegalStateException: no context"
+    "entity, Store.save failed; details: new row for relation",
+    "statement, nack after a statement failed; details: division by zero",
+    "throw, nack; the call then failed with IllegalStateException at NackTest.java",
+    "interceptor, nack; the call then failed with IllegalStateException at NackTest.java"
   })
   void pauseNamesTheCause(String value, String reason) {
     var context = refreshOnTenure(Records.class, LONG, Integer.MAX_VALUE, false);

@@ -132,10 +132,9 @@ final class Sends {
     if (phase == Phase.LISTENER) {
       FencedTransaction.required()
           .noteOwnFailure(
-              "a reply or a caught send has failed with "
-                  + Rejections.describe(failure)
-                  + "; correct the record, or send it with a template and let the exception leave"
-                  + " the listener",
+              "a reply or a caught send has failed; correct the record, or send it with a template"
+                  + " and let the exception leave the listener: "
+                  + Rejections.describe(failure),
               failure);
     }
     throw failure;
@@ -314,9 +313,8 @@ final class Sends {
       FencedTransaction.required()
           .noteOwnFailure(
               message
-                  + ": "
-                  + Rejections.describe(error)
-                  + "; correct the record, or the topic's settings",
+                  + "; correct the record, or the topic's settings: "
+                  + Rejections.describe(error),
               error);
     }
     return new KafkaException(message, error);

@@ -201,7 +201,7 @@ final class MethodAdapter implements HandlerMethodArgumentResolver {
       try {
         return headers.resolveArgument(parameter, message);
       } catch (MessageHandlingException | ConversionException error) {
-        throw new Reject(Objects.toString(error.getMessage(), "a header is invalid"), error);
+        throw new Reject("a header is invalid" + Rejections.DETAILS + error.getMessage(), error);
       }
     }
 

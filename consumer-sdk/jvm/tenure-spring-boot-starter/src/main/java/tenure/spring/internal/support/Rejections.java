@@ -14,11 +14,15 @@ import org.springframework.validation.Errors;
 import tenure.Pause;
 import tenure.Reject;
 import tenure.RetryAfter;
+import tenure.Service;
 import tenure.Skip;
 import tenure.TenureException;
 
 /** Finds the decision about a record in an exception that Spring or a library may have wrapped. */
 public record Rejections(List<Class<? extends Throwable>> rejectOn) {
+  /** The coordinator gets no text after this separator, as with {@link Service#describe}. */
+  public static final String DETAILS = "; details: ";
+
   /** Bounds the search, because causes can form a cycle. */
   private static final int CAUSES_MAX = 32;
 
@@ -81,7 +85,11 @@ public record Rejections(List<Class<? extends Throwable>> rejectOn) {
     var field = errors.getFieldError();
     var where = field == null ? "the value" : field.getField();
     var error = field == null ? errors.getAllErrors().get(0) : field;
-    return where + " is invalid: " + Objects.toString(error.getDefaultMessage(), error.getCode());
+
+    // The key of a map is data, and a message can interpolate the value.
+    var summary = where.replaceAll("(?s)\\[.*]", "[]") + " is invalid: " + error.getCode();
+    var message = error.getDefaultMessage();
+    return message == null ? summary : summary + DETAILS + where + ": " + message;
   }
 
   /** Returns the exception that Tenure should see. */
@@ -113,7 +121,10 @@ public record Rejections(List<Class<? extends Throwable>> rejectOn) {
     var causes = causes(error);
     var reason = reason(causes.get(causes.size() - 1), causes).lines().findFirst().orElse("");
     return new TenureException(
-        reason + "; if that means invalid data, add the exception to rejectOn", error);
+        "the deserializer or the converter has failed; if that means invalid data, add the"
+            + " exception to rejectOn: "
+            + reason,
+        error);
   }
 
   private static boolean isDecision(Throwable error) {
@@ -129,13 +140,16 @@ public record Rejections(List<Class<? extends Throwable>> rejectOn) {
 
   /** Prefers the server's message, because the exception's can contain the values of a row. */
   private static String reason(Throwable matched, List<Throwable> causes) {
-    var name = matched.getClass().getSimpleName();
+    if (matched instanceof TenureException) {
+      return String.valueOf(matched.getMessage());
+    }
+
     for (var cause : causes) {
       var message = serverMessage(cause);
       if (message.isPresent()) {
-        return name + ": " + message.get();
+        return Service.describe(matched, message.get());
       }
     }
-    return matched.getMessage() == null ? name : name + ": " + matched.getMessage();
+    return Service.describe(matched, Objects.toString(matched.getMessage(), "none"));
   }
 }

@@ -40,7 +40,8 @@ public final class CaughtFailure {
     }
 
     var subject = rolledBack == null ? "a statement" : rolledBack;
-    return Optional.of(subject + " failed" + message.map(text -> ": " + text).orElse(""));
+    return Optional.of(
+        subject + " failed" + message.map(text -> Rejections.DETAILS + text).orElse(""));
   }
 
   /** In an aborted transaction, pgJDBC makes the first error the cause of each later one. */

@@ -28,4 +28,4 @@ pub use mailbox::Inbox;
 pub use pool::share_of_pool;
 pub use service::{Plan, Store, Task};
 pub use tenure_sink_postgres::statements::check_locks;
-pub use tenure_sink_postgres::{PostgresUrl, script, tables};
+pub use tenure_sink_postgres::{PostgresUrl, closed, script, tables};

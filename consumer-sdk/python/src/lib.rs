@@ -80,7 +80,7 @@ fn publish_sql(
 #[pymodule]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", tenure_version::VERSION)?;
-    module.add("OUTBOX_SQL", tenure_host::tables::OUTBOX)?;
+    module.add("OUTBOX_SQL", tenure_host::closed::closed(tenure_host::tables::OUTBOX))?;
     module.add("Error", module.py().get_type::<error::Error>())?;
     module.add("InvalidRecord", module.py().get_type::<json::InvalidRecord>())?;
     module.add_class::<call::Call>()?;

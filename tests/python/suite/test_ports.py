@@ -490,6 +490,13 @@ def test_django_tests_publish_call_handlers_and_drill(db, django_admin, migrates
 OUTBOXES = "SELECT count(*) FROM pg_class WHERE relname = 'tenure_outbox'"
 
 
+def test_migration_gives_the_outbox_no_default_privileges(db, django_admin):
+    db.sql("ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO PUBLIC")
+    django_admin(db.url, "migrate", "tenure")
+
+    assert not db.value("SELECT has_table_privilege('public', 'tenure_outbox', 'INSERT')")
+
+
 def test_migration_creates_the_outbox_and_its_reverse_drops_nothing(db, django_admin):
     django_admin(db.url, "migrate", "tenure")
     assert db.value(OUTBOXES) == 1

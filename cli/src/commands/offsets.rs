@@ -326,6 +326,12 @@ fn failing_record(
             )));
     }
 
+    // The partition of a key that is paused has no fault, and does not stand still.
+    let blocked = info.diagnosis.as_ref().filter(|found| found.problem == "key-blocked");
+    if let Some(offset) = blocked.and_then(|found| found.skip_offset) {
+        return NextOffset::new(offset).map_err(Failure::failed);
+    }
+
     // An unclassified error of a running partition may be an outage.
     let is_running = info.diagnosis.as_ref().is_some_and(|found| found.problem == "error-reported");
     if fault.offset.is_none() && (is_running || !stands_still(info)) {

@@ -64,7 +64,8 @@ impl Known<'_> {
         .to_owned();
 
         // Only the oldest unfinished record can be skipped.
-        let may_skip = problem != Problem::KeyBlocked && blocked.offset == window.finished.offset;
+        let is_stuck = problem != Problem::KeyBlocked || blocked.cause == BlockCause::Paused;
+        let may_skip = is_stuck && blocked.offset == window.finished.offset;
         if may_skip {
             next += &format!(
                 "\nif it cannot succeed, skip it with {}",

@@ -34,8 +34,8 @@ fn assert_outdated<T: std::fmt::Debug>(result: Result<T, tonic::Status>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn token_confirms_one_reset_once_and_no_undo_of_a_later_one() {
     let Rig { node, mut client, _folder, .. } = rig().await;
-    let mut ann = client.open(steady("ann", 1)).await.unwrap();
-    ann.until("the partition", |assignment| !assignment.partitions.is_empty()).await;
+    let mut ann = client.open(steady("ann", 2)).await.unwrap();
+    ann.until("both partitions", |assignment| assignment.partitions.len() == 2).await;
 
     let calls = &mut client.operator;
     let preview = calls.reset_offsets(reset(dry_run(), Some(5))).await.unwrap().into_inner();

@@ -99,7 +99,10 @@ impl Workers {
     }
 
     fn service(&self, sink: PostgresSink) -> Service<Tx, Duration> {
-        let mut settings = Settings::new(&Policy::Service.group(&self.topic)).unwrap();
+        // The other groups may have stored their offsets already.
+        let variable = |name: &str| (name == "TENURE_RESET_POLICY").then(|| "earliest".to_owned());
+        let group = Policy::Service.group(&self.topic);
+        let mut settings = Settings::from_variables(&group, variable).unwrap();
         settings.kafka = KafkaSettings::new(&self.bootstrap);
         settings.coordinators = self.coordinators.clone();
 

@@ -452,6 +452,23 @@ const CASES: &[Case] = &[
         "20 dead letters wait in the database, counted 3 s ago",
     ),
     (
+        |scene| {
+            let stored = v1::StoredLetters { removed: 4, in_topic: true, ..Default::default() };
+            scene.statuses.stored_letters.insert(billing(), stored);
+        },
+        Problem::LettersRemoved,
+        "neither retried nor discarded, at most 4",
+    ),
+    (
+        |scene| {
+            let stored =
+                v1::StoredLetters { retry_ms: 50_000, in_topic: true, ..Default::default() };
+            scene.statuses.stored_letters.insert(billing(), stored);
+        },
+        Problem::LetterSlow,
+        "the call for a retried dead letter has run for 50 s",
+    ),
+    (
         |scene| scene.judge(Some(NextOffset::new(41).unwrap())),
         Problem::MemberFails,
         "most recently bob at offset 41 of orders/0",

@@ -184,6 +184,18 @@ fn renamed_group_waits_until_it_gets_offsets_or_a_reset_policy() {
 }
 
 #[test]
+fn new_group_does_not_wait_for_one_that_reads_the_topic_in_its_process() {
+    let Some(mut pipeline) = bills_pipeline(1) else { return };
+    pipeline.auditor = None;
+    pipeline.produce(0, &["1"]);
+    let _first = billing(&pipeline, &pipeline.name, &[]);
+    pipeline.db.reaches(BILLS, "1");
+
+    let _second = billing(&pipeline, &format!("{}-second", pipeline.name), &[]);
+    pipeline.db.reaches(BILLS, "1 1");
+}
+
+#[test]
 fn offset_reset_property_is_the_policy_unless_the_variable_is_set() {
     for (variable, property, expected) in [
         ("", "", Some(ResetPolicy::Earliest)),

@@ -6,6 +6,8 @@
 //! | The database has only other groups' offsets for the topic     | Waits, unless the reset policy was chosen  |
 //! | The Kafka group of `group.id`, or of the service's name, read | At its offsets, unless that was declined   |
 //! | Otherwise                                                     | At the reset policy                        |
+//!
+//! A group that reads the topic in this process is not a former name, so its offsets make nobody wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -45,7 +47,33 @@ struct Successor {
     predecessor: Weak<PossiblePredecessor>,
 }
 
-/// For each topic, the groups whose offsets the database holds.
+/// The services of this process that have begun their start.
+static SIBLINGS: Mutex<Vec<Weak<Sibling>>> = Mutex::new(Vec::new());
+
+/// Shows the other services of this process what one reads, until it is dropped.
+pub(crate) struct Sibling {
+    group: GroupId,
+    topics: Vec<TopicName>,
+}
+
+impl Sibling {
+    pub(crate) fn announce(group: &GroupId, topics: &[TopicName]) -> Arc<Self> {
+        let sibling = Arc::new(Self { group: group.clone(), topics: topics.to_vec() });
+
+        let mut siblings = SIBLINGS.lock();
+        siblings.retain(|other| other.strong_count() > 0);
+        siblings.push(Arc::downgrade(&sibling));
+        sibling
+    }
+
+    fn reads(group: &str, topic: &TopicName) -> bool {
+        let siblings = SIBLINGS.lock();
+        let mut running = siblings.iter().filter_map(Weak::upgrade);
+        running.any(|other| other.group.as_str() == group && other.topics.contains(topic))
+    }
+}
+
+/// For each topic, the groups whose offsets the database holds, without the siblings.
 type Readers = BTreeMap<TopicName, BTreeSet<String>>;
 
 /// Gives `builder` its predecessor, and the topics that must wait. `is_kafka` is false for a source of the user.
@@ -106,7 +134,11 @@ async fn find_readers<H: Home>(
         let rows = retry("the database", settings, select).await?;
 
         let groups = rows.iter().filter_map(|row| text(row, 0)?.split_once(&infix));
-        readers.insert(topic, groups.map(|(group, _)| group.to_owned()).collect());
+        let groups = groups
+            .map(|(group, _)| group.to_owned())
+            .filter(|group| group == settings.group.as_str() || !Sibling::reads(group, &topic))
+            .collect();
+        readers.insert(topic, groups);
     }
     Ok(readers)
 }

@@ -26,6 +26,7 @@ use crate::resume::resumable;
 use crate::settings::{CONTINUE_FOR, SILENCE_MAX, Settings};
 use crate::startup;
 use crate::startup::policy::PolicyInputs;
+use crate::startup::position::Sibling;
 use crate::worker::orphans::Orphans;
 use crate::worker::{Worker, letters};
 
@@ -66,7 +67,7 @@ impl<X: Transaction> Plan<X> {
             let is_local = self.settings.local;
             let _server = serve_probes(&self.settings, &self.state).await?;
 
-            let (consumer, worker, background) = tokio::select! {
+            let (consumer, worker, background, _sibling) = tokio::select! {
                 started = self.start() => started?,
                 () = &mut shutdown => return Ok(()),
             };
@@ -98,7 +99,7 @@ impl<X: Transaction> Plan<X> {
 
     async fn start(
         self,
-    ) -> Result<(Consumer<<X::Home as Home>::Sink>, Arc<Worker<X>>, Background)> {
+    ) -> Result<(Consumer<<X::Home as Home>::Sink>, Arc<Worker<X>>, Background, Arc<Sibling>)> {
         let (routes, outbox) = self.validate()?;
         let Self { mut settings, schema, sink, source, configure, state, call_limits, .. } = self;
         settings.started_at = Some(Instant::now());
@@ -143,6 +144,7 @@ impl<X: Transaction> Plan<X> {
         startup::keys::install(&home, routes.parallel_keys_max(), &settings).await?;
         startup::exposure::warn(&home).await;
         let read = matched.as_ref().unwrap_or(&topics);
+        let sibling = Sibling::announce(&settings.group, read);
         let builder = builder(&settings, topics.clone(), Arc::clone(&source))?;
         let decide = startup::position::decide(builder, &home, &source, is_kafka, read, &settings);
         let builder = Box::pin(decide).await?;
@@ -189,7 +191,7 @@ impl<X: Transaction> Plan<X> {
             consumer.set_letter_store(store);
         }
         let background = Background::start(&worker, outputs, consumer.inspector(), orphans)?;
-        Ok((consumer, worker, background))
+        Ok((consumer, worker, background, sibling))
     }
 }
 

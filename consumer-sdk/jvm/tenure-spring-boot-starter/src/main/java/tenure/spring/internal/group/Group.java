@@ -95,7 +95,11 @@ public final class Group {
 
     settings.putAll(configured);
     checkSettings();
-    derive("reset-policy", ConsumerConfig.AUTO_OFFSET_RESET_CONFIG);
+    if (setting("reset-policy").isEmpty()) {
+      // As a setting, it would keep a renamed group from waiting for its offsets.
+      var property = ConsumerConfig.AUTO_OFFSET_RESET_CONFIG;
+      commonProperty(property).ifPresent(policy -> clientProperties.put(property, policy));
+    }
     if (!context.getBean(TenureProperties.class).succession() && setting("succeeds").isEmpty()) {
       settings.put("succeeds", "none");
     }
@@ -323,15 +327,10 @@ public final class Group {
         .filter(value -> !value.isEmpty());
   }
 
-  private void derive(String setting, String property) {
-    if (setting(setting).isEmpty()) {
-      common(
-              property,
-              each ->
-                  Optional.ofNullable(each.consumerProperties().get(property))
-                      .map(Object::toString))
-          .ifPresent(value -> settings.put(setting, value));
-    }
+  private Optional<String> commonProperty(String property) {
+    return common(
+        property,
+        each -> Optional.ofNullable(each.consumerProperties().get(property)).map(Object::toString));
   }
 
   /** The other listeners of the group share the service's one call at a time. */

@@ -21,7 +21,7 @@ fn stamp(pipeline: &Pipeline, output: &Output, group: &str) -> String {
 }
 
 #[test]
-fn outboxes_that_share_a_state_in_kafka_are_reported_and_a_name_separates_them() {
+fn new_outbox_takes_its_own_name_and_a_copy_is_reported_until_it_gets_one() {
     let (Some(eu), Some(us)) = (bills_pipeline(1), bills_pipeline(1)) else { return };
     let (output, group) = (Output::new(eu.kafka, 1, &[]), &eu.name);
     // The members of one group on two databases stand in for two clusters. They get no record.
@@ -44,6 +44,13 @@ fn outboxes_that_share_a_state_in_kafka_are_reported_and_a_name_separates_them()
     let second = start_link(&us);
     publish(&us, "2");
     publish(&eu, "3");
+    assert_eq!(us.db.sql("SELECT count(outbox_name) FROM tenure_outbox_topic"), "1");
+    assert!(!first.process.lines().join("\n").contains(REPORT));
+
+    // A copy of a database has claimed rows under the original's name.
+    us.db.sql(&format!("SELECT tenure_outbox_rename('{group}', '{}', NULL)", output.topic));
+    publish(&us, "4");
+    publish(&eu, "5");
     assert!(first.prints(REPORT).contains("tenure_outbox_rename"));
 
     let unnamed = format!("tenure/{group}/outbox/{group}/{}", output.topic);
@@ -56,10 +63,10 @@ fn outboxes_that_share_a_state_in_kafka_are_reported_and_a_name_separates_them()
     let lines_before = second.process.lines().len();
     us.db.sql(&rename("us"));
 
-    publish(&us, "4");
-    publish(&eu, "5");
     publish(&us, "6");
-    output.has(&us, "1 2 3 4 5 6");
+    publish(&eu, "7");
+    publish(&us, "8");
+    output.has(&us, "1 2 3 4 5 6 7 8");
 
     let named = format!("tenure/{group}/us/outbox/{group}/{}", output.topic);
     for (pipeline, group) in [(&eu, unnamed), (&us, named)] {

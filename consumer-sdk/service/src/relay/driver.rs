@@ -152,7 +152,7 @@ impl Driver {
         match action {
             Action::Inspect => self.inspect(home).await,
             Action::Take(epoch) => self.take(home, Epoch::new(*epoch)?, held).await,
-            Action::Register(epoch) => self.register(Epoch::new(*epoch)?, held).await,
+            Action::Register(epoch) => self.register(home, Epoch::new(*epoch)?, held).await,
             Action::Describe => self.describe(home, held).await,
             Action::Claim(claim) => self.claim(home, claim, held).await,
             Action::Send(batch) => self.send(NextOffset::new(*batch)?, held).await,
@@ -190,13 +190,19 @@ impl Driver {
         Ok(Outcome::Taken)
     }
 
-    async fn register(&self, epoch: Epoch, held: &mut Held) -> Result<Outcome> {
+    async fn register(&self, home: &impl Home, epoch: Epoch, held: &mut Held) -> Result<Outcome> {
         let sink = match &held.sink {
             Some(sink) => sink.clone(),
             None => held.sink.insert(self.output.sink(held.limits, held.name.as_deref())?).clone(),
         };
         let grant = Grant::external(self.table.resource.clone(), epoch);
+        let is_new = held.last_claimed.is_none() && held.name.is_none();
         let (writer, sent) = match kafka::register(&sink, &grant).await {
+            // A second database starts with the group and the topic of another, whose relay must keep its state.
+            Err(SinkError::Fenced { .. }) if is_new => return self.choose_name(home, epoch).await,
+            Ok((_, Some(sent))) if is_new && sent > NextOffset::ZERO => {
+                return self.choose_name(home, epoch).await;
+            }
             Err(SinkError::Fenced { seen: Some(seen), .. }) => {
                 return Ok(Outcome::Superseded(seen.get()));
             }
@@ -222,6 +228,18 @@ impl Driver {
         tracing::info!(topic, %epoch, kafka_group, "this process relays the outbox");
         held.writer = Some(writer);
         Ok(Outcome::Registered { sent: sent.map_or(0, NextOffset::get) })
+    }
+
+    /// Separates an outbox that has claimed nothing from the state that Kafka has. The next epoch reads the name.
+    async fn choose_name(&self, home: &impl Home, epoch: Epoch) -> Result<Outcome> {
+        home.query(&self.table.choose_name(epoch)).await?;
+
+        tracing::warn!(
+            topic = self.topic(),
+            "Kafka is ahead of the outbox, which is new and therefore takes its own name: another database has \
+             this group, or this one was recreated, so records may repeat"
+        );
+        Ok(Outcome::Superseded(epoch.get()))
     }
 
     /// Also stores the limits for `publish`. If they are unreadable, the last ones stay.

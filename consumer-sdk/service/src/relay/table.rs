@@ -107,6 +107,17 @@ impl OutboxTable {
         )
     }
 
+    /// Gives an outbox without a name a random one, under the fence.
+    pub(super) fn choose_name(&self, epoch: Epoch) -> String {
+        format!(
+            "{}; UPDATE tenure_outbox_topic SET outbox_name = to_hex((random() * 1e15)::bigint) \
+             WHERE {} AND outbox_name IS NULL; {}",
+            self.fence.begin(self.resource.as_str(), Some(epoch)),
+            self.ours,
+            self.fence.end(None)
+        )
+    }
+
     /// Counts a heartbeat, if `holder` still has the fence. It has its own row, because a slow claim locks the fence.
     pub(super) fn heartbeat(&self, holder: &str, fence_table: &str) -> String {
         let (resource, heartbeat) = (&self.resource, self.heartbeat_resource());

@@ -118,7 +118,9 @@ def bad_rollout_is_rolled_back_without_a_restart(shop: Namespace) -> None:
 def hanging_rollout_halts_and_its_rollback_completes(shop: Namespace) -> None:
     old = settled_service(shop, replicas=2)
     deploy_release(shop, "hangs", 'order + __import__("time").sleep(3600)')
-    shop.repeat("kubectl exec tenure-0 -- tenure why billing | grep -qz 'version hangs.*calls hung'")
+    shop.repeat(
+        "kubectl exec tenure-0 -- tenure why billing | grep -qz 'version hangs.*calls hung'"
+    )
     shop.audit()
 
     # This outlasts minReadySeconds.

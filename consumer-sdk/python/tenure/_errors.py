@@ -173,7 +173,9 @@ def _place(error: BaseException) -> str:
     places = []
     for frame, line in traceback.walk_tb(error.__traceback__):
         package = str(frame.f_globals.get("__name__")).partition(".")[0]
-        if package != __package__ and package not in sys.stdlib_module_names:
+        # Libraries such as SQLAlchemy generate functions, whose file is a text in angle brackets.
+        is_generated = frame.f_code.co_filename.startswith("<")
+        if package != __package__ and package not in sys.stdlib_module_names and not is_generated:
             places.append(f"{frame.f_code.co_filename}:{line}")
 
     own = [place for place in places if f"-packages{os.sep}" not in place] or places[:1]

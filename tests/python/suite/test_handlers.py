@@ -316,9 +316,10 @@ def test_idle_timeout_that_is_set_limits_a_handler_but_no_before_step(db):
 
 @pytest.mark.parametrize("handler", [on_psycopg, on_async_session])
 def test_exception_keeps_its_traceback_and_sqlstate(db, caplog, handler):
-    with pytest.raises(AssertionError, match=r"CheckViolation.*\(23514\)"):
+    with pytest.raises(AssertionError, match=r" at \w+\.py:\d+ \(23514\)") as failed:
         drill(db.url, 100).run(service_of(handler))
 
+    assert "CheckViolation" in str(failed.value)
     assert f"in {handler.__name__}\n" in caplog.text
     assert "at orders/0, offset 0" in caplog.text
 

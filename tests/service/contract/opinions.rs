@@ -60,18 +60,20 @@ fn drain(driver: Driver, healthy_count: usize, lease: &[(&str, &str)]) -> Option
         }
     };
 
+    // Trials can take all its partitions for a moment, but a verdict needs a further failure.
+    let verdict = "is drained: it failed records";
     let started = Instant::now();
-    while find().owned > 0 {
+    while find().owned > 0 || !pipeline.cluster.diagnoses(&pipeline.name).contains(verdict) {
         assert!(started.elapsed() < 2 * TIMEOUT, "{}", pipeline.why("@"));
         submit_round();
         sleep(Duration::from_secs(1));
     }
     let elapsed = started.elapsed();
 
-    let why = pipeline.why_shows("is drained: it failed records");
+    let why = pipeline.why_shows(verdict);
     assert!(why.contains(", version 2)") && !why.contains("offsets skip"), "{why}");
     let by_client_name = pipeline.why("@ version=2");
-    assert!(by_client_name.contains("is drained: it failed records"), "{by_client_name}");
+    assert!(by_client_name.contains(verdict), "{by_client_name}");
 
     eventually(|| bad.get("/ready?work"), |response| response.contains("not ready"));
     eventually(|| bad.get("/metrics"), |text| has_metric(text, "tenure_consumer_failing"));

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+/// With fewer slots, a reserve would take a third or more from a partition with a backlog.
+const RESERVE_FROM: usize = 4;
+
 pub(crate) struct Slots {
     pub(crate) count: usize,
     /// The most that one of several partitions may hold.
@@ -84,8 +87,9 @@ impl Table {
         let (held, _, number) = asking.min().filter(|_| free > 0)?;
 
         // A partition whose calls all hang leaves the last slot to those that are idle now.
+        let is_last = free == 1 && slots.count >= RESERVE_FROM;
         let is_reserved =
-            free == 1 && held > 0 && self.partitions.values().any(|each| each.held == 0);
+            is_last && held > 0 && self.partitions.values().any(|each| each.held == 0);
         let has_its_part = held >= slots.partition_max && self.partitions.len() > 1;
         (!is_reserved && !has_its_part).then_some(number)
     }
@@ -148,6 +152,13 @@ mod tests {
         let idle = slots.share(&Arc::default());
         let held = [&busy, &idle].map(take_all);
         assert_eq!(held.each_ref().map(Vec::len), [3, 1]);
+    }
+
+    #[test]
+    fn busy_partition_gets_all_of_a_few_slots() {
+        let slots = Slots::of_calls(2);
+        let [busy, _idle] = [(); 2].map(|()| slots.share(&Arc::default()));
+        assert_eq!(take_all(&busy).len(), 2);
     }
 
     #[test]

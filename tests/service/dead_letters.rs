@@ -35,7 +35,10 @@ fn retry_in_code_is_refused_while_the_group_is_paused_or_fenced() {
         RUNTIME.block_on(async { service.dead_letters().await?.retry_all().await }).unwrap()
     };
 
-    let fence = format!("fence @ --sink postgres={} --wait", pipeline.db.url);
+    // In a command, `@` stands for the group.
+    let (user, address) =
+        pipeline.db.url.trim_start_matches("postgres://").split_once('@').unwrap();
+    let fence = format!("fence @ --sink postgres=postgres://{address}?user={user} --wait");
     for (stop, end) in [("pause @", "resume @"), (&fence, "unfence @")] {
         pipeline.operate(stop);
         let report = retry_all();

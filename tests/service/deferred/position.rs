@@ -201,8 +201,8 @@ fn why_names_the_rows_of_a_stopped_group_and_of_an_undeclared_topic() {
     let Some(pipeline) = pipeline_with_rows(Dialect::Postgres) else { return };
     let group = format!("{}-new", pipeline.name);
     publish(&pipeline, &group);
-    let _running =
-        start(service_of::<Tx>(&pipeline, &group).on(Topic::raw(&pipeline.name), ignore));
+    let settings = pipeline.settings(&group, &[("TENURE_RESET_POLICY", "earliest")]);
+    let _running = start(Service::<Tx>::new(settings).on(Topic::raw(&pipeline.name), ignore));
 
     let why = pipeline.why_of_shows("@-new", "no process serves");
     assert!(why.contains(&format!("group {}: {OLD_ROWS}", pipeline.name)), "{why}");

@@ -172,6 +172,7 @@ fn renamed_group_waits_until_it_gets_offsets_or_a_reset_policy() {
     for way in ["Rename a group", "TENURE_RESET_POLICY", "TENURE_SUCCEEDS", "offsets reset"] {
         assert!(why.contains(way), "{why}");
     }
+    assert!(!why.contains("--to earliest"), "{why}");
 
     pipeline.operate("offsets reset @-new --to latest --timeout-ms 60000");
     pipeline.produce(0, &["3"]);

@@ -91,7 +91,8 @@ impl Known<'_> {
             }
             (Phase::Frozen, _) => {
                 let cause = format!("{name} is owned by {owner} and cannot be read{error}");
-                Some(Diagnosis::new(Problem::Unreadable, cause, self.fix_unreadable(name, held)))
+                let next = self.fix_unreadable(name, found, held);
+                Some(Diagnosis::new(Problem::Unreadable, cause, next))
             }
             (_, Some(fault)) => Some(self.of_fault(
                 name,
@@ -114,11 +115,20 @@ impl Known<'_> {
         }
     }
 
-    fn fix_unreadable(&self, name: &str, held: &Held) -> String {
+    fn fix_unreadable(&self, name: &str, found: &PartitionState, held: &Held) -> String {
         // A custom source may report a truncation as an ordinary error.
         if held.end_offset.is_some_and(|end| end < held.position) {
             return self.of_divergence(name, Divergence { offset: None }).next;
         }
+
+        // A renamed group waits for its offsets, and would handle every old record again from the earliest.
+        if !found.home_initialised && found.committed.is_none() {
+            let reset = self.command("offsets reset", None, " --to PLACE --reason TEXT");
+            return format!(
+                "decide where the group starts\n{reset} sets its offsets, and `earliest` includes what an earlier group has handled"
+            );
+        }
+
         let reset = self.change("offsets reset", Some(name), &[("--to", "earliest")]);
         format!(
             "fix the cause of the error\nif unread records were deleted, {reset} continues with the oldest one left"

@@ -85,10 +85,11 @@ impl Call {
         self.terms().map_or_else(has_several, |terms| terms.is_shared)
     }
 
-    /// Whether the error of a statement that ran for `took` must fail the handler, even if the handler catches it.
+    /// Whether the error of a statement must fail the handler, even if the handler catches it.
     #[must_use]
-    pub fn is_imposed(&self, sqlstate: &str, took: Duration) -> bool {
-        self.terms().is_some_and(|terms| terms.is_imposed(sqlstate, took))
+    pub fn is_imposed(&self, sqlstate: &str) -> bool {
+        // A binding sets no statement timeout, so the duration of the statement does not matter.
+        self.terms().is_some_and(|terms| terms.is_imposed(sqlstate, Duration::ZERO))
     }
 
     /// How long a queued write may remain unsent.

@@ -164,8 +164,7 @@ pub(crate) fn start_call(id: i64, out: &mut Writer) {
 
 pub(crate) fn is_imposed(id: i64, input: &mut Reader<'_>) -> bool {
     let sqlstate = input.text();
-    let took = Duration::from_nanos(input.long().unsigned_abs());
-    PENDING.lock().get(&id).is_some_and(|pending| pending.call.is_imposed(&sqlstate, took))
+    PENDING.lock().get(&id).is_some_and(|pending| pending.call.is_imposed(&sqlstate))
 }
 
 pub(crate) fn note_callback(id: i64) {

@@ -174,9 +174,8 @@ impl Call {
         messages
     }
 
-    fn is_imposed(&self, sqlstate: &str, seconds: f64) -> bool {
-        let took = Duration::try_from_secs_f64(seconds).unwrap_or_default();
-        self.pending.as_ref().is_some_and(|call| call.is_imposed(sqlstate, took))
+    fn is_imposed(&self, sqlstate: &str) -> bool {
+        self.pending.as_ref().is_some_and(|call| call.is_imposed(sqlstate))
     }
 
     fn note_escape(&mut self, first: u32, count: u32) {

@@ -79,14 +79,6 @@ class Diagnosis(NamedTuple):
     routine: str | None = None
 
 
-class StatementError(NamedTuple):
-    """The error of a statement that ran for `seconds`."""
-
-    code: str
-    seconds: float
-    error: Exception
-
-
 def _seconds(delay: float | timedelta) -> float:
     seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
     # NaN satisfies neither comparison.

@@ -404,10 +404,9 @@ class Lane:
 
         is_failure = raised is not None and not decision_of(ungroup(raised))
         reported = connection.diagnose(raised).code if raised and is_failure else None
-        errors = list(connection.errors)
-        imposed = [each for each in errors if call.is_imposed(each.code, each.seconds)]
-        if imposed and all(each.code != reported for each in imposed):
-            raise imposed[0].error
+        imposed = [code for code in list(connection.errors) if call.is_imposed(code)]
+        if imposed and reported not in imposed:
+            raise connection.errors[imposed[0]]
 
     async def _call_back(self, callback: Callable[[], object]) -> None:
         await (resolve(callback()) if self._task else Step(callback)())

@@ -1,10 +1,10 @@
 """What a lane needs from a database driver."""
 
-from collections.abc import Callable, Collection, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
-from .._errors import Diagnosis, StatementError
+from .._errors import Diagnosis
 from .._native import Error
 from .._queue import Queue
 from .._wires import Rows, resolve
@@ -22,9 +22,9 @@ class Connection(Protocol):
         return None
 
     @property
-    def errors(self) -> Collection[StatementError]:
-        """The errors of statements since `start_call`, including those that were caught."""
-        return ()
+    def errors(self) -> Mapping[str, Exception]:
+        """The first error of each SQLSTATE since `start_call`, even if it was caught."""
+        return {}
 
     @property
     def refusal(self) -> Error | None:

@@ -1,12 +1,12 @@
 """The life cycle of a connection that a library, a pool or an ORM manages."""
 
 from abc import abstractmethod
-from collections.abc import Collection
+from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from typing import Any
 
 from .. import _fork
-from .._errors import Diagnosis, StatementError
+from .._errors import Diagnosis
 from .._log import logger
 from .._native import Error
 from .._queue import Queue
@@ -101,8 +101,8 @@ class Layered(Connection):
         return self._attempt.queue if self._attempt else None
 
     @property
-    def errors(self) -> Collection[StatementError]:
-        return self._connected.errors.values() if self._connected else ()
+    def errors(self) -> Mapping[str, Exception]:
+        return self._connected.errors if self._connected else {}
 
     @property
     def may_have_committed(self) -> bool:

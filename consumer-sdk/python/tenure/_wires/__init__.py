@@ -6,12 +6,11 @@ only in the fenced transaction, so once that has ended, the wire refuses every s
 
 import inspect
 import sys
-import time
 from abc import ABC, abstractmethod
 from importlib import import_module
 from typing import Any, ClassVar, Literal
 
-from .._errors import Diagnosis, StatementError, causes
+from .._errors import Diagnosis, causes
 from .._native import Error, decisive, effect_on_transaction
 
 Library = Literal["asyncpg", "psycopg", "psycopg2", "sqlite"]
@@ -54,8 +53,8 @@ class Wire(ABC):
         self.was_bypassed = False
         # Set in a forked child.
         self.is_inherited = False
-        # For each SQLSTATE, the statement that ran longest.
-        self.errors: dict[str, StatementError] = {}
+        # For each SQLSTATE, the first error.
+        self.errors: dict[str, Exception] = {}
         # The requests that have no response yet.
         self.pending_count = 0
 
@@ -130,14 +129,9 @@ class Wire(ABC):
                 "use a savepoint to undo writes"
             )
 
-    def note_error(self, error: Exception, started: float) -> None:
-        """`started` is the monotonic time at which the statement was sent."""
-        seconds, diagnosis = time.monotonic() - started, self.diagnosis(error)
-        if not diagnosis or not (code := diagnosis.code):
-            return
-
-        if code not in self.errors or self.errors[code].seconds < seconds:
-            self.errors[code] = StatementError(code, seconds, error)
+    def note_error(self, error: Exception) -> None:
+        if (diagnosis := self.diagnosis(error)) and diagnosis.code:
+            self.errors.setdefault(diagnosis.code, error)
 
     async def adapt_to_pooler(self) -> None:  # noqa: B027
         """Stops the reuse of prepared statements behind a pooler, or refuses the connection.

@@ -1,7 +1,6 @@
 """Checks and observes the statements of an asyncpg connection."""
 
 from collections.abc import Awaitable, Callable
-from time import monotonic
 from typing import Any
 
 import asyncpg
@@ -15,20 +14,14 @@ def _watched(name: str) -> Callable[..., Awaitable[Any]]:
         if self.wire.has_handlers:
             _check(self.wire, name, arguments or (options["state"],))
 
-        started, self.prepared_at = self.prepared_at or monotonic(), None
         self.wire.pending_count += 1
         try:
-            result = await getattr(self.target, name)(*arguments, **options)
+            return await getattr(self.target, name)(*arguments, **options)
         except asyncpg.PostgresError as error:
-            self.wire.note_error(error, started)
+            self.wire.note_error(error)
             raise
         finally:
             self.wire.pending_count -= 1
-
-        # The server's timeout runs from the preparation to the end of the next execution.
-        if name == "prepare":
-            self.prepared_at = started
-        return result
 
     return watched
 
@@ -50,7 +43,6 @@ class WatchedProtocol:
     def __init__(self, target: Any, wire: Wire) -> None:
         self.target = target
         self.wire = wire
-        self.prepared_at: float | None = None
         # Called for each statement, and `__getattr__` is slow.
         self.is_connected = target.is_connected
         self.is_in_transaction = target.is_in_transaction

@@ -4,7 +4,6 @@ import asyncio
 import re
 from collections.abc import AsyncIterator, Generator
 from contextlib import asynccontextmanager, suppress
-from time import monotonic
 from types import GeneratorType
 from typing import Any
 
@@ -21,7 +20,7 @@ from .libpq import LibpqWire, connection_failure
 # How long to wait for a statement that a handler has left running in another task or thread.
 LOCK_SECONDS = 1.0
 
-IDLE, ACTIVE = TransactionStatus.IDLE, TransactionStatus.ACTIVE
+IDLE = TransactionStatus.IDLE
 SUCCESSES = ExecStatus.COMMAND_OK, ExecStatus.TUPLES_OK, ExecStatus.EMPTY_QUERY
 
 # The operations that leave a block or close a cursor. They write nothing and begin no transaction.
@@ -42,7 +41,6 @@ class PsycopgWire(LibpqWire):
         self._replaced_threshold: int | None = None
         # `watch` replaces the method.
         self._wait = raw.wait
-        self._statement_started = 0.0
         self._pool = getattr(raw, "_pool", None)
 
     @property
@@ -107,7 +105,7 @@ class PsycopgWire(LibpqWire):
         try:
             return self._wait(operation, *arguments, **options)
         except psycopg.Error as error:
-            self.note_error(error, self._statement_started)
+            self.note_error(error)
             raise
         finally:
             self.pending_count -= 1
@@ -117,7 +115,7 @@ class PsycopgWire(LibpqWire):
         try:
             return await self._wait(operation, *arguments, **options)
         except psycopg.Error as error:
-            self.note_error(error, self._statement_started)
+            self.note_error(error)
             raise
         finally:
             self.pending_count -= 1
@@ -125,10 +123,6 @@ class PsycopgWire(LibpqWire):
     def _start(self, operation: Any) -> None:
         if self.has_handlers:
             self._check(operation)
-
-        # A stream, a pipeline or a `COPY` waits several times.
-        if self.raw.pgconn.transaction_status != ACTIVE:
-            self._statement_started = monotonic()
         self.pending_count += 1
 
     def _check(self, operation: Any) -> None:

@@ -3,7 +3,6 @@
 import threading
 from collections.abc import Callable
 from functools import cache, wraps
-from time import monotonic
 from typing import Any
 
 import psycopg2
@@ -148,12 +147,11 @@ def _watched_class(base: Any) -> type:
 
 def _watched(method: Callable[..., Any]) -> Callable[..., Any]:
     def watched(cursor: Any, /, *arguments: Any, **options: Any) -> Any:
-        started = monotonic()
         try:
             return method(cursor, *arguments, **options)
         except psycopg2.Error as error:
             if wire := _WATCHERS.get(cursor.connection):
-                wire.note_error(error, started)
+                wire.note_error(error)
             raise
 
     return watched

@@ -113,10 +113,8 @@ record Call(
   /**
    * Returns whether the error of a statement must fail the handler, even if the handler catches it.
    */
-  boolean isImposed(String sqlState, long tookNanos) {
-    return Native.call(
-            Native.Operation.IS_IMPOSED, id, new WireWriter().text(sqlState).wide(tookNanos))
-        .flag();
+  boolean isImposed(String sqlState) {
+    return Native.call(Native.Operation.IS_IMPOSED, id, new WireWriter().text(sqlState)).flag();
   }
 
   /** Reports that the transaction has committed, and that its next callback starts. */

@@ -55,8 +55,8 @@ final class Guard {
   private final Connection pooled;
   private final Connection guarded;
 
-  /** For each SQLSTATE, the statement that ran longest. */
-  private final Map<String, StatementError> errors = new ConcurrentHashMap<>();
+  /** For each SQLSTATE, the first error. */
+  private final Map<String, SQLException> errors = new ConcurrentHashMap<>();
 
   private volatile @Nullable SQLException lastError;
   private volatile @Nullable String refusedLock;
@@ -65,8 +65,6 @@ final class Guard {
   private volatile boolean isUsed;
   private volatile boolean isExposed;
   private volatile boolean hasChangedConnection;
-
-  private record StatementError(SQLException error, long tookNanos) {}
 
   Guard(Connection connection, BaseConnection physical) throws SQLException {
     this.physical = physical;
@@ -125,16 +123,16 @@ final class Guard {
 
   /** Throws an error that a handler must not swallow, such as a deadlock. */
   void throwImposed(Call call) throws SQLException {
-    for (Map.Entry<String, StatementError> each : errors.entrySet()) {
-      if (call.isImposed(each.getKey(), each.getValue().tookNanos())) {
-        throw each.getValue().error();
+    for (Map.Entry<String, SQLException> each : errors.entrySet()) {
+      if (call.isImposed(each.getKey())) {
+        throw each.getValue();
       }
     }
 
     // The pool has closed the connection because of this error. Later errors do not mention it.
-    StatementError unsupported = errors.get(Failure.FEATURE_NOT_SUPPORTED);
+    SQLException unsupported = errors.get(Failure.FEATURE_NOT_SUPPORTED);
     if (unsupported != null && pooled.isClosed()) {
-      throw unsupported.error();
+      throw unsupported;
     }
   }
 
@@ -199,7 +197,6 @@ final class Guard {
 
   private @Nullable Object watch(Object target, Method method, Object[] arguments)
       throws Throwable {
-    long started = System.nanoTime();
     try {
       return method.invoke(target, arguments);
     } catch (InvocationTargetException failed) {
@@ -207,12 +204,7 @@ final class Guard {
         if (!error.getSQLState().equals(Failure.IN_FAILED_TRANSACTION)) {
           lastError = error;
         }
-
-        StatementError found = new StatementError(error, System.nanoTime() - started);
-        errors.merge(
-            error.getSQLState(),
-            found,
-            (one, other) -> one.tookNanos() > other.tookNanos() ? one : other);
+        errors.putIfAbsent(error.getSQLState(), error);
       }
       throw Objects.requireNonNull(failed.getCause());
     }

@@ -3,22 +3,18 @@
 //! The layer checks who calls and whether his role is enough for the call. Which group it is about stands in the
 //! message, so the service that reads it asks [`Call::permit`].
 
-use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr};
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes};
-use futures::future::Either;
+use axum::middleware::Next;
+use axum::response::Response;
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use tenure_proto::{CODE_METADATA_KEY, Rpc};
-use tonic::codegen::Service;
 use tonic::codegen::http::header::AUTHORIZATION;
-use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
+use tonic::codegen::http::{HeaderMap, HeaderValue, Request};
 use tonic::{Code, Status};
-use tower_layer::Layer;
 
 use super::audit::{Audit, Change, Details, Outcome};
 use super::identity::Peer;
@@ -277,61 +273,25 @@ fn refuse(caller: &Caller, identity: &str, call: &'static str, refusal: &Refusal
     }
 }
 
-/// Puts a [`Guard`] around all services.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct GuardLayer;
-
-impl<S> Layer<S> for GuardLayer {
-    type Service = Guard<S>;
-
-    fn layer(&self, inner: S) -> Guard<S> {
-        Guard(inner)
-    }
-}
-
-/// Services behind the table of permissions.
-#[derive(Clone, Debug)]
-pub(crate) struct Guard<S>(S);
-
-impl<S, A> Service<Request<Body>> for Guard<S>
-where
-    S: Service<Request<Body>, Response = Response<A>, Error = Infallible>,
-    S::Future: Send + 'static,
-    A: Default + 'static,
-{
-    type Response = Response<A>;
-    type Error = Infallible;
-    type Future =
-        Either<S::Future, Pin<Box<dyn Future<Output = Result<Response<A>, Infallible>> + Send>>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.0.poll_ready(context)
+/// The middleware that puts all services behind the table of permissions.
+pub(crate) async fn guard(request: Request<Body>, next: Next) -> Response {
+    if request.uri().path().starts_with(HEALTH) {
+        return next.run(request).await;
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        if request.uri().path().starts_with(HEALTH) {
-            return Either::Left(self.0.call(request));
+    let call = match admit(&request) {
+        Ok(call) => call,
+        Err(refusal) => {
+            return Status::from(CallError::new(refusal.code(), refusal.to_string())).into_http();
         }
-        let call = match admit(&request) {
-            Ok(call) => call,
-            Err(refusal) => {
-                let refusal = Status::from(CallError::new(refusal.code(), refusal.to_string()));
-                return Either::Right(Box::pin(async move { Ok(refusal.into_http()) }));
-            }
-        };
-        let audited = call.note.is_some().then(|| PendingAudit(Some(call.clone())));
-        let mut request = request.map(|body| call.count(body));
-        request.extensions_mut().insert(call);
-        let answer = self.0.call(request);
-        match audited {
-            None => Either::Left(answer),
-            Some(audit) => Either::Right(Box::pin(async move {
-                let answer = answer.await?;
-                audit.finish(answer.headers());
-                Ok(answer)
-            })),
-        }
-    }
+    };
+    let audit = PendingAudit(call.note.is_some().then(|| call.clone()));
+    let mut request = request.map(|body| call.count(body));
+    request.extensions_mut().insert(call);
+
+    let response = next.run(request).await;
+    audit.finish(response.headers());
+    response
 }
 
 /// Who calls, if he may make such calls at all and is within his quota. What is no call of a service takes any role.

@@ -26,7 +26,7 @@ use parking_lot::{Mutex, RwLock};
 use rustls::ServerConfig;
 use tenure_identity::{Connector, Credentials, FileError};
 
-pub(crate) use guard::{Call, GuardLayer, admit};
+pub(crate) use guard::{Call, admit, guard};
 pub use identity::{Caller, Connection, Peer};
 use permissions::Table;
 pub(crate) use permissions::{is_change, is_forwarded};

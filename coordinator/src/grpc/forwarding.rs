@@ -8,14 +8,14 @@ mod leader;
 mod queries;
 mod relay;
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::future::poll_fn;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
+use axum::extract::State;
+use axum::middleware::Next;
+use axum::response::IntoResponse;
 use bytes::Bytes;
-use futures::future::{BoxFuture, Either};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use tenure_model::ErrorCode;
 use tenure_model::limits::REQUEST_BYTES_MAX;
@@ -25,7 +25,6 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::header::{CONTENT_TYPE, TE};
 use tonic::codegen::http::{HeaderMap, Method, Request, Response};
-use tonic::server::NamedService;
 use tonic::{ConnectError, Status};
 
 pub(super) use self::leader::routes;
@@ -38,65 +37,30 @@ use crate::error::CallError;
 
 const TIMEOUT: &str = "grpc-timeout";
 
-/// A service whose calls continue at the Raft leader.
-#[derive(Clone)]
-pub(super) struct Forwarding<S> {
-    service: S,
-    services: Services,
-}
+/// The middleware that continues a call at the Raft leader.
+pub(super) async fn continue_at_leader(
+    State(services): State<Services>,
+    request: axum::extract::Request,
+    next: Next,
+) -> axum::response::Response {
+    let call = request.extensions().get::<Call>();
+    let Some((rpc, call)) = call.and_then(|call| Some((call.forwardable()?, call.clone()))) else {
+        return next.run(request).await;
+    };
 
-impl<S> Forwarding<S> {
-    pub(super) fn new(service: S, services: &Services) -> Self {
-        Self { service, services: services.clone() }
-    }
-}
+    let deadline = timeout_of(request.headers()).and_then(|at| Instant::now().checked_add(at));
+    let (head, body) = request.into_parts();
+    let message = match read(Body::new(body)).await {
+        Ok(message) => message,
+        Err(status) => return status.into_http(),
+    };
 
-impl<S: NamedService> NamedService for Forwarding<S> {
-    const NAME: &'static str = S::NAME;
-}
+    let own = next.run(Request::from_parts(head, message.clone().into())).await;
+    let leader = own.headers().get(LEADER_METADATA_KEY).and_then(|at| at.to_str().ok());
+    let Some(relay) = leader.and_then(|leader| services.relay(leader, &call)) else { return own };
 
-impl<S> Service<Request<Body>> for Forwarding<S>
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
-        + Clone
-        + Send
-        + 'static,
-    S::Future: Send + 'static,
-{
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = Either<S::Future, BoxFuture<'static, Result<Response<Body>, Infallible>>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.service.poll_ready(context)
-    }
-
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let call = request.extensions().get::<Call>();
-        let Some((rpc, call)) = call.and_then(|call| Some((call.forwardable()?, call.clone())))
-        else {
-            return Either::Left(self.service.call(request));
-        };
-
-        // Generated services are always ready.
-        let Self { mut service, services } = self.clone();
-        let deadline = timeout_of(request.headers()).and_then(|at| Instant::now().checked_add(at));
-        Either::Right(Box::pin(async move {
-            let (head, body) = request.into_parts();
-            let message = match read(body).await {
-                Ok(message) => message,
-                Err(status) => return Ok(status.into_http()),
-            };
-
-            let own = Request::from_parts(head, Body::new(Full::new(message.clone())));
-            let own = service.call(own).await?;
-            let leader = own.headers().get(LEADER_METADATA_KEY).and_then(|at| at.to_str().ok());
-            let Some(relay) = leader.and_then(|leader| services.relay(leader, &call)) else {
-                return Ok(own);
-            };
-            Ok(forward(relay, &call, rpc, request_of(message, deadline)).await.unwrap_or(own))
-        }))
-    }
+    let forwarded = Box::pin(forward(relay, &call, rpc, request_of(message, deadline))).await;
+    forwarded.map_or(own, IntoResponse::into_response)
 }
 
 /// Returns `None` if the call has certainly changed nothing, and there is no response.

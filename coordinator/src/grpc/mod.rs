@@ -32,6 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use axum::middleware::{from_fn, from_fn_with_state, map_request};
 use tenure_core::level::OLDEST_SERVED;
 use tenure_model::limits::REQUEST_BYTES_MAX;
 use tenure_model::{Clock, ClusterSettings, GroupId, Index};
@@ -46,7 +47,7 @@ use tenure_proto::v1::ownership_server::OwnershipServer;
 use tokio::sync::{OnceCell, RwLock, watch};
 use tonic::service::Routes;
 
-use crate::access::GuardLayer;
+use crate::access::guard;
 use crate::activity::Activity;
 use crate::cluster_monitor::Reports;
 use crate::driver::DriverHandle;
@@ -58,11 +59,10 @@ use crate::proposer::Proposer;
 use crate::raft::{Dial, NodeId, ProposeError, RaftNode};
 use crate::replica::GroupMachine;
 use crate::settings::NodeSettings;
-use forwarding::{Forwarding, QueryChannel};
+use forwarding::QueryChannel;
 use letters::Attachments;
 use metrics::Metrics;
 pub(crate) use signing::Signer;
-use status_layer::StatusLayer;
 use troubles::RefusedJoins;
 
 /// How long a call waits for a raft leader that was elected to have applied its first entry.
@@ -157,21 +157,26 @@ impl Services {
         let cluster = ClusterServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let monitoring =
             MonitoringServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
-        let metrics = &self.0.metrics;
-        let routes = Routes::new(health_service)
+
+        let own = Routes::new(membership)
+            .add_service(offsets)
+            .add_service(ownership)
+            .add_service(leases)
+            .add_service(letters)
+            .add_service(monitoring)
+            .add_service(operator)
+            .add_service(cluster)
+            .into_axum_router()
+            .route_layer(from_fn_with_state(self.clone(), forwarding::continue_at_leader))
+            .route_layer(from_fn_with_state(Arc::clone(&self.0.metrics), status_layer::observe));
+        let routes = Routes::from(own)
+            .add_service(health_service)
             .add_service(reflection().build_v1()?)
-            .add_service(reflection().build_v1alpha()?)
-            .add_service(StatusLayer::new(membership, metrics))
-            .add_service(StatusLayer::new(Forwarding::new(offsets, self), metrics))
-            .add_service(StatusLayer::new(Forwarding::new(ownership, self), metrics))
-            .add_service(StatusLayer::new(leases, metrics))
-            .add_service(StatusLayer::new(Forwarding::new(letters, self), metrics))
-            .add_service(StatusLayer::new(Forwarding::new(monitoring, self), metrics))
-            .add_service(StatusLayer::new(Forwarding::new(operator, self), metrics))
-            .add_service(StatusLayer::new(Forwarding::new(cluster, self), metrics));
+            .add_service(reflection().build_v1alpha()?);
+
         // Health answers everybody; the page, probes and metrics are asked in their own way.
-        let decompress = axum::middleware::map_request(compression::decompress);
-        let guarded = routes.into_axum_router().layer(GuardLayer).layer(decompress);
+        let decompress = map_request(compression::decompress);
+        let guarded = routes.into_axum_router().layer(from_fn(guard)).layer(decompress);
         Ok(forwarding::routes(guarded, self.clone()))
     }
 

@@ -1,67 +1,35 @@
 //! Gives the transport's own refusals a stable code: a message above the limit, or one that cannot be read.
 
-use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Instant;
 
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::Response;
 use tenure_model::ErrorCode;
 use tenure_model::limits::REQUEST_BYTES_MAX;
 use tenure_proto::{CODE_METADATA_KEY, error_of_status, status_of_error};
-use tonic::body::Body;
-use tonic::codegen::Service;
-use tonic::codegen::http::{Request, Response};
-use tonic::server::NamedService;
 use tonic::{Code, Status};
 
 use super::metrics::Metrics;
 
-/// A service whose refusals all carry a code, and whose calls are counted.
-#[derive(Clone)]
-pub(crate) struct StatusLayer<S> {
-    service: S,
-    metrics: Arc<Metrics>,
-}
+/// The middleware that gives every refusal a code, and counts the calls.
+pub(super) async fn observe(
+    State(metrics): State<Arc<Metrics>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let started = Instant::now();
+    let lengths = metrics.lengths_of(request.uri().path());
 
-impl<S> StatusLayer<S> {
-    pub(crate) fn new(service: S, metrics: &Arc<Metrics>) -> Self {
-        Self { service, metrics: Arc::clone(metrics) }
+    let response = with_code(next.run(request).await, &metrics);
+    if let Some(lengths) = lengths {
+        lengths.observe(started.elapsed().as_secs_f64());
     }
+    response
 }
 
-impl<S: NamedService> NamedService for StatusLayer<S> {
-    const NAME: &'static str = S::NAME;
-}
-
-impl<S> Service<Request<Body>> for StatusLayer<S>
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-    S::Future: Send + 'static,
-{
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.service.poll_ready(context)
-    }
-
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (metrics, started) = (Arc::clone(&self.metrics), Instant::now());
-        let lengths = metrics.lengths_of(request.uri().path());
-        let answer = self.service.call(request);
-        Box::pin(async move {
-            let answer = answer.await.map(|response| with_code(response, &metrics));
-            if let Some(lengths) = lengths {
-                lengths.observe(started.elapsed().as_secs_f64());
-            }
-            answer
-        })
-    }
-}
-
-fn with_code(response: Response<Body>, metrics: &Metrics) -> Response<Body> {
+fn with_code(response: Response, metrics: &Metrics) -> Response {
     match Status::from_header_map(response.headers()) {
         Some(status) if status.code() != Code::Ok => {
             let status = with_error_code(&status);

@@ -57,7 +57,7 @@ const LAYERS: &[Layer] = &[
             "parking_lot", "postcard", "prometheus", "prost", "prost-reflect", "raft-log", "rand",
             "rustix", "rustls", "serde", "serde_cbor_2", "serde_json", "sha2", "shlex", "thiserror", "tokio",
             "tokio-rustls", "tokio-stream", "toml", "tonic", "tonic-health", "tonic-reflection",
-            "tower-layer", "tracing",
+            "tracing",
         ],
     },
     Layer {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
+use futures::stream::{BoxStream, FuturesUnordered};
 use tenure_core::command::MemberRef;
 use tenure_model::{Incarnation, Tick};
 use tenure_proto::v1;
@@ -17,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Services;
-use super::signing::{Holder, Signed};
+use super::signing::{Holder, sign_stream};
 use super::status_layer::with_error_code;
 use crate::access::{Call, Peer};
 use crate::driver::{Down, Request as DriverRequest, StreamClosed};
@@ -42,7 +42,7 @@ type Outcome = (ActionId, Result<Verdict, ProposeError>);
 
 #[tonic::async_trait]
 impl v1::membership_server::Membership for Services {
-    type SessionStream = Signed<ReceiverStream<Down>>;
+    type SessionStream = BoxStream<'static, Down>;
 
     async fn session(
         &self,
@@ -55,7 +55,7 @@ impl v1::membership_server::Membership for Services {
         let peer = request.extensions().get::<Peer>();
         let closed = peer.map(|peer| peer.closed.clone()).unwrap_or_default();
         let inbound = request.into_inner();
-        let (holder, stream) = Signed::over(ReceiverStream::new(stream), &self.0.signer);
+        let (holder, stream) = sign_stream(ReceiverStream::new(stream), &self.0.signer);
         tokio::spawn(async move {
             if let Err(status) = services.serve(&call, inbound, &closed, &outbound, &holder).await {
                 // A member that is gone needs no reason.

@@ -6,12 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::{Stream, StreamExt as _};
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use parking_lot::RwLock;
 use tenure_identity::read_secret;
 use tenure_model::{Epoch, GroupId, MemberId, Partition};
@@ -132,22 +131,31 @@ impl Said {
     }
 }
 
-/// A member's stream whose grants are signed.
-pub(crate) struct Signed<S> {
-    inner: S,
+/// Signs the grants on a member's stream, once the returned holder is set.
+pub(super) fn sign_stream(
+    stream: impl Stream<Item = Down> + Send + 'static,
+    signer: &Arc<Signer>,
+) -> (Holder, BoxStream<'static, Down>) {
+    let holder = Holder::default();
+    let mut tokens =
+        Tokens { signer: Arc::clone(signer), holder: Arc::clone(&holder), said: BTreeMap::new() };
+
+    let signed = stream.map_ok(move |mut down| {
+        tokens.sign(&mut down);
+        down
+    });
+    (holder, signed.boxed())
+}
+
+/// The tokens of one stream.
+struct Tokens {
     signer: Arc<Signer>,
     holder: Holder,
     /// Of each grant in the newest list.
     said: BTreeMap<Partition, Said>,
 }
 
-impl<S> Signed<S> {
-    pub(super) fn over(inner: S, signer: &Arc<Signer>) -> (Holder, Self) {
-        let holder = Holder::default();
-        let signer = Arc::clone(signer);
-        (Arc::clone(&holder), Self { inner, signer, holder, said: BTreeMap::new() })
-    }
-
+impl Tokens {
     fn sign(&mut self, down: &mut v1::SessionDown) {
         let keys = self.signer.keys();
         let (Some(key), Some(holder)) = (keys.first(), self.holder.get()) else { return };
@@ -230,20 +238,6 @@ impl Signing<'_> {
     }
 }
 
-impl<S: Stream<Item = Down> + Unpin> Stream for Signed<S> {
-    type Item = Down;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Down>> {
-        self.inner.poll_next_unpin(context).map(|next| {
-            next.map(|down| {
-                let mut down = down?;
-                self.sign(&mut down);
-                Ok(down)
-            })
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
@@ -285,7 +279,7 @@ mod tests {
         downs: Vec<Down>,
         mut before: impl FnMut(usize),
     ) -> Vec<Vec<(u64, String)>> {
-        let (holder, mut stream) = Signed::over(futures::stream::iter(downs), signer);
+        let (holder, mut stream) = sign_stream(futures::stream::iter(downs), signer);
         holder.set((GroupId::new("g").unwrap(), MemberId::new("ann").unwrap())).unwrap();
         let mut tokens = Vec::new();
         loop {

@@ -18,7 +18,7 @@ use super::service::Library;
 use super::snapshot::SnapshotStore;
 use super::space::Room;
 use super::types::{Metrics, NodeId};
-use super::{Leadership, StopReason};
+use super::{Leadership, StopReason, record_stop};
 use crate::blocking::off_thread;
 
 /// How often the size of the log is looked at.
@@ -65,14 +65,7 @@ pub(crate) async fn observe<M: Machine>(
             (None, Some(fatal)) => StopReason::Failed(fatal.to_string()),
             (None, None) => StopReason::Failed("the raft task ended".to_owned()),
         };
-        stopped.send_if_modified(|stopped| {
-            let first = stopped.is_none();
-            if first {
-                tracing::error!(?reason, "raft stopped");
-                *stopped = Some(reason);
-            }
-            first
-        });
+        record_stop(&stopped, reason, |reason| tracing::error!(?reason, "raft stopped"));
         return;
     }
 }

@@ -14,13 +14,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::StopReason;
 use super::catch_up::CatchUp;
 use super::machine::Machine;
 use super::network::Network;
 use super::service::Library;
 use super::settings::RaftTuning;
 use super::types::{Metrics, NodeId};
+use super::{StopReason, record_stop};
 
 /// When this node was last in touch with a majority. Clones share it.
 #[derive(Clone)]
@@ -109,13 +109,8 @@ pub(crate) async fn stop_when_removed<M: Machine>(
         }
         let now = metrics.borrow_watched().clone();
         let Some(removed_by) = removed_by(&now, &network).await else { continue };
-        stopped.send_if_modified(|stopped| {
-            let first = stopped.is_none();
-            if first {
-                tracing::error!(node = %now.id, by = %removed_by, "this node was removed from the cluster, it stops");
-                *stopped = Some(StopReason::Removed);
-            }
-            first
+        record_stop(&stopped, StopReason::Removed, |_| {
+            tracing::error!(node = %now.id, by = %removed_by, "this node was removed from the cluster, it stops");
         });
         return;
     }

@@ -15,11 +15,11 @@ use tenure_proto::raft::Packet;
 use tokio::sync::watch;
 use tonic::{Code, Status};
 
-use super::StopReason;
 use super::ancestry::{Ancestry, Relation};
 use super::machine::Machine;
 use super::service::Library;
 use super::types::NodeId;
+use super::{StopReason, record_stop};
 
 /// Header of a refusal. A node of release c5269d3 stops if it holds an incarnation above its own.
 const HEADER: &str = "tenure-incarnation";
@@ -104,13 +104,8 @@ pub(crate) async fn stop_when_outdated<M: Machine>(
         return;
     };
     let own = known.get().incarnation;
-    stopped.send_if_modified(|stopped| {
-        let first = stopped.is_none();
-        if first {
-            tracing::error!(%own, %later, "the cluster was restored without this node, it stops");
-            *stopped = Some(StopReason::Outdated);
-        }
-        first
+    record_stop(&stopped, StopReason::Outdated, |_| {
+        tracing::error!(%own, %later, "the cluster was restored without this node, it stops");
     });
     if let Err(error) = library.shutdown().await {
         tracing::debug!(%error, "raft had stopped already");

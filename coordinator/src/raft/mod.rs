@@ -548,16 +548,25 @@ impl<M: Machine> RaftNode<M> {
 impl<M: Machine> Inner<M> {
     /// Tells everybody and lets go of the raft library.
     fn end(&self, reason: StopReason) {
-        self.stopped.send_if_modified(|stopped| {
-            let first = stopped.is_none();
-            if first {
-                *stopped = Some(reason);
-            }
-            first
-        });
+        record_stop(&self.stopped, reason, |_| {});
         self.listening.close();
         self.service.serve(None);
     }
+}
+
+/// Keeps the first reason only. `log` runs for that one, before anything can react to it and end the process.
+fn record_stop(
+    stopped: &watch::Sender<Option<StopReason>>,
+    reason: StopReason,
+    log: impl FnOnce(&StopReason),
+) {
+    stopped.send_if_modified(|stopped| {
+        let is_first = stopped.is_none();
+        if is_first {
+            log(stopped.insert(reason));
+        }
+        is_first
+    });
 }
 
 impl<M: Machine> Drop for Inner<M> {

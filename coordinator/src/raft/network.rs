@@ -146,7 +146,7 @@ impl Network {
         address: &str,
     ) -> Result<(Introduction, Ancestry), Status> {
         let packet = self.wire.packet(node, Bytes::new());
-        let call = self.send(Method::Identify, Lane::Liveness, address, packet);
+        let call = self.send(Method::Identify, address, packet);
         let timeout = self.tuning.connect_timeout * 2;
         let answer = tokio::time::timeout(timeout, call).await;
         let answer = answer.map_err(|_elapsed| Status::deadline_exceeded("no response"))??;
@@ -161,7 +161,7 @@ impl Network {
         question: Bytes,
     ) -> Result<Bytes, Status> {
         let packet = self.wire.packet(node, question);
-        let answer = self.send(Method::Ask, Lane::Liveness, address, packet).await?;
+        let answer = self.send(Method::Ask, address, packet).await?;
         let from = self.wire.check(&answer)?;
         if from == node { Ok(answer.body) } else { Err(wrong_node(from, node)) }
     }
@@ -212,14 +212,8 @@ impl Network {
             .initial_connection_window_size(WINDOW_BYTES))
     }
 
-    async fn send(
-        &self,
-        method: Method,
-        lane: Lane,
-        address: &str,
-        packet: Packet,
-    ) -> Result<Packet, Status> {
-        let mut client = self.client(address, lane)?;
+    async fn send(&self, method: Method, address: &str, packet: Packet) -> Result<Packet, Status> {
+        let mut client = self.client(address, Lane::Liveness)?;
         let answer = match method {
             Method::Identify => client.identify(packet).await,
             Method::Vote => client.vote(packet).await,
@@ -279,14 +273,13 @@ impl Peer {
     async fn call<Q: Message, A: Message>(
         &mut self,
         method: Method,
-        lane: Lane,
         request: &Q,
         limit: Duration,
     ) -> Result<A, RPCError<TypeConfig>> {
         let called = async {
             let packet = self.network.wire.pack(self.target, request)?;
             let address = self.network.address_of(self.target);
-            let answer = self.network.send(method, lane, &address, packet).await?;
+            let answer = self.network.send(method, &address, packet).await?;
             self.network.unpack(self.target, &answer)
         };
         match tokio::time::timeout(limit, called).await {
@@ -396,7 +389,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(Method::Vote, Lane::Liveness, &rpc, option.soft_ttl()).await
+        self.call(Method::Vote, &rpc, option.soft_ttl()).await
     }
 
     async fn pre_vote(
@@ -404,7 +397,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(Method::PreVote, Lane::Liveness, &rpc, option.soft_ttl()).await
+        self.call(Method::PreVote, &rpc, option.soft_ttl()).await
     }
 
     async fn full_snapshot(
@@ -437,6 +430,6 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(Method::TransferLeader, Lane::Liveness, &request, option.soft_ttl()).await
+        self.call(Method::TransferLeader, &request, option.soft_ttl()).await
     }
 }

@@ -1,6 +1,6 @@
 //! The clocks of a node.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tenure_model::{Clock, Tick, Timestamp};
 
@@ -17,5 +17,10 @@ impl Clock for BootClock {
 /// Wall clock, for audit and history only.
 pub(crate) fn wall_clock() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    Timestamp(millis(since))
+}
+
+/// Whole milliseconds, as messages and logs carry them.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tenure_core::command::MemberRef;
-use tenure_model::{Clock, ErrorCode, GroupId, Partition, Term, Tick};
+use tenure_model::{Clock, GroupId, Partition, Term, Tick};
 use tenure_proto::v1;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
@@ -225,11 +225,7 @@ impl Driver {
                 }
             }
         }
-        let error = CallError::new(
-            ErrorCode::ShuttingDown,
-            "this node is shutting down: go to another one",
-        );
-        self.end_term(&error.into());
+        self.end_term(&CallError::stopped().into());
     }
 
     fn follow_leadership(&mut self) {

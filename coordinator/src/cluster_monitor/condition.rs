@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::access::Access;
+use crate::clock::millis;
 use crate::node_problems::length;
 use crate::raft::RaftNode;
 use crate::replica::GroupMachine;
@@ -62,8 +63,4 @@ pub(crate) fn expiring_certificate(
         message: format!("the certificate of node {node} expires in {}", length(left_ms)),
         next: "renew it with `tenure certs node`; the node reloads it automatically".to_owned(),
     })
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

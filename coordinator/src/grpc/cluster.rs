@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Services, validate};
 use crate::access::Call;
-use crate::clock::wall_clock;
+use crate::clock::{millis, wall_clock};
 use crate::cluster_monitor::condition;
 use crate::error::CallError;
 use crate::health::log_lines_dropped;
@@ -315,8 +315,4 @@ const fn disk_to_wire(room: Room) -> v1::Disk {
         Room::Reserve => v1::Disk::Reserve,
         Room::Full => v1::Disk::Full,
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -200,16 +200,9 @@ impl Services {
     /// Who has the resource, as far as this node knows.
     fn owner(&self, named: &Named) -> String {
         self.0.raft.with_machine(|machine| {
-            let group = machine.state().group(&named.group).ok();
-            match group.and_then(|group| group.partitions.get(&named.partition)) {
-                Some(found) => match &found.ownership {
-                    Ownership::Held { member, .. } | Ownership::Revoking { member } => {
-                        member.to_string()
-                    }
-                    Ownership::Free => String::new(),
-                },
-                None => String::new(),
-            }
+            let found = machine.state().partition(&named.group, named.partition).ok();
+            let owner = found.and_then(|found| found.ownership.owner());
+            owner.map_or_else(String::new, ToString::to_string)
         })
     }
 }

@@ -119,10 +119,10 @@ fn fetch(
     };
     let offset = |partition: &Partition| {
         let committed = state.committed(group, *partition)?;
-        let topic = found.topics.get(&partition.topic_id);
+
         Ok(v1::CommittedOffset {
             partition: Some(partition_to_wire(*partition)),
-            topic: topic.map_or_else(String::new, |topic| topic.name.to_string()),
+            topic: state.topic_name(group, *partition).to_owned(),
             next_offset: committed.map(|committed| committed.next_offset.get()),
             epoch: committed.map_or(0, |committed| committed.epoch.get()),
             metadata: committed.map_or_else(Vec::new, |committed| committed.metadata.clone()),

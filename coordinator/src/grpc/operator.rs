@@ -509,16 +509,11 @@ const fn evenness_to_wire(found: Evenness) -> v1::Evenness {
 }
 
 fn moves_to_wire(state: &State, group: &GroupId, moves: &[PlannedMove]) -> Vec<v1::PlannedMove> {
-    let topics = state.group(group).ok().map(|group| &group.topics);
-    let topic_of = |partition: Partition| {
-        let topic = topics.and_then(|topics| topics.get(&partition.topic_id));
-        topic.map_or_else(String::new, |topic| topic.name.to_string())
-    };
     let text =
         |member: &Option<MemberId>| member.as_ref().map_or_else(String::new, ToString::to_string);
     let moves = moves.iter().map(|step| v1::PlannedMove {
         partition: Some(partition_to_wire(step.partition)),
-        topic: topic_of(step.partition),
+        topic: state.topic_name(group, step.partition).to_owned(),
         from_member: text(&step.from),
         to_member: text(&step.to),
         why: String::new(),

@@ -170,9 +170,8 @@ impl v1::ownership_server::Ownership for Services {
             told.map_err(CallError::forgotten)
         })?;
         if wire.explain {
-            let state = self.0.raft.with_machine(GroupMachine::state_now);
-            let why = off_thread(move || reasons::why(&state, &id, partition)).await;
-            response.why = why.map_err(|_panic| unexpected("explain"))?.unwrap_or_default();
+            let why = self.look(move |state| reasons::why(state, &id, partition)).await?;
+            response.why = why.unwrap_or_default();
         }
         Ok(Response::new(response))
     }
@@ -209,9 +208,8 @@ impl v1::ownership_server::Ownership for Services {
         self.linearize().await?;
         let statuses = self.statuses(Some(question.group.clone())).await;
         // It looks at all partitions: not while entries wait.
-        let state = self.0.raft.with_machine(GroupMachine::state_now);
-        let found = off_thread(move || records::find(&state, &question, statuses.as_ref())).await;
-        let found = found.map_err(|_panic| unexpected("search for records"))?;
+        let found =
+            self.look(move |state| records::find(state, &question, statuses.as_ref())).await?;
         Ok(Response::new(found.map_err(CallError::from)?))
     }
 

@@ -9,6 +9,7 @@ use tenure_proto::{error_of_status, v1};
 use tonic::Status;
 
 use super::Services;
+use crate::clock::millis;
 use crate::leader::member_status::{RefusedJoin, Statuses};
 use crate::raft::Room;
 
@@ -51,7 +52,7 @@ impl RefusedJoins {
         let refused = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let recent = refused.iter().filter_map(|(group, (member, error, at))| {
             let ago = now.since(*at);
-            let ago_ms = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
+            let ago_ms = millis(ago);
             let join = RefusedJoin { member: member.clone(), error: error.clone(), ago_ms };
             (ago < TOLD).then(|| (group.clone(), join))
         });

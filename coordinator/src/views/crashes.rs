@@ -37,6 +37,6 @@ pub(super) fn crashing_record(group: &Group, partition: &PartitionState) -> Opti
     (!is_passed).then_some(record)
 }
 
-fn are_recent(lost: &[&PastGrant], now: Timestamp) -> bool {
+pub(super) fn are_recent(lost: &[&PastGrant], now: Timestamp) -> bool {
     lost.iter().all(|grant| now.0.saturating_sub(grant.ended.time.0) < OWNERS_LOST_TOLD_MS)
 }

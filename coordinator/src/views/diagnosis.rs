@@ -6,14 +6,13 @@ use std::collections::BTreeSet;
 
 use tenure_core::State;
 use tenure_core::deadline::Deadline;
-use tenure_core::history::PastGrant;
 use tenure_core::intent::{Intent, IntentId};
 use tenure_core::state::{Group, Member, Ownership, PartitionState, Topic};
 use tenure_model::limits::SINK_UNREACHABLE_AFTER;
 use tenure_model::{GroupId, Home, MemberId, NextOffset, Partition, TopicName};
 use tenure_proto::v1;
 
-use super::crashes::crashing_record;
+use super::crashes::{are_recent, crashing_record};
 use super::heard::{Heard, committed};
 use super::operations::target_text;
 use super::wire::count;
@@ -287,11 +286,8 @@ impl Known<'_> {
     /// The last owners, where each of them was lost not long ago.
     fn lost_owners<'f>(&self, found: &'f PartitionState) -> Option<BTreeSet<&'f str>> {
         let lost = self.group.lost_owners(found, OWNERS_LOST)?;
-        let is_recent = |grant: &&PastGrant| {
-            self.state.now.0.saturating_sub(grant.ended.time.0) < OWNERS_LOST_TOLD_MS
-        };
-        let is_told = lost.iter().all(is_recent);
-        is_told.then(|| lost.iter().map(|grant| grant.member.as_str()).collect())
+        are_recent(&lost, self.state.now)
+            .then(|| lost.iter().map(|grant| grant.member.as_str()).collect())
     }
 
     fn of_free(

@@ -9,6 +9,8 @@ use tenure_model::{GroupId, MemberId, Tick};
 use tenure_proto::v1;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::clock::millis;
+
 /// A count outlasts a deployment. It must end some time, because the next release may report none.
 const COUNT_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -46,7 +48,7 @@ impl Attachments {
         for (group, (stored, at)) in self.counts.lock().iter() {
             let age = now.since(*at);
             if age < COUNT_AGE_MAX {
-                let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+                let age_ms = millis(age);
                 let expires_in_ms = stored.expires_in_ms.map(|ms| ms.saturating_sub(age_ms));
                 let retry_ms = self.retry_ms(group, now);
                 recent.insert(
@@ -85,7 +87,7 @@ impl Attachments {
 
     pub(super) fn retry_ms(&self, group: &GroupId, now: Tick) -> u64 {
         let running = self.retries.lock().get(group).map(|(_, since)| now.since(*since));
-        running.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+        running.map_or(0, millis)
     }
 
     /// Replaces an earlier stream of the member, which then ends.

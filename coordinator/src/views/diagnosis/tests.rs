@@ -7,7 +7,7 @@ use tenure_core::event::FreeCause;
 use tenure_core::event_types::{EventTypes, SelectionId};
 use tenure_core::fault::{Divergence, Fault};
 use tenure_core::finished::Finished;
-use tenure_core::history::{Moment, PastGrants};
+use tenure_core::history::{Moment, PastGrant, PastGrants};
 use tenure_core::intent::{Scope, Selector};
 use tenure_core::opinion::{Standing, Trial, Verdict};
 use tenure_core::records::{LabelSetId, Records};

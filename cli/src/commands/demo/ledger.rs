@@ -1,6 +1,6 @@
 //! What the workers told, and what follows from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -27,9 +27,8 @@ pub(crate) struct Ledger {
     pub(crate) refused_offset_commits: Vec<Refusal>,
     pub(crate) refused_locally: u64,
     pub(crate) accepted_late_commits: u64,
-    pub(crate) holding: BTreeMap<String, u64>,
+    pub(crate) holding: BTreeSet<String>,
     pub(crate) stopped: BTreeMap<String, bool>,
-    pub(crate) members: BTreeMap<String, String>,
 }
 
 impl Ledger {
@@ -44,14 +43,10 @@ impl Ledger {
             current: event["current"].as_u64(),
         };
         match event["event"].as_str().unwrap_or_default() {
-            "started" => {
-                let member = event["member"].as_str().unwrap_or_default().to_owned();
-                self.members.insert(worker.to_owned(), member);
-            }
             "owned" => self.owned(worker, partition, epoch, at),
             "ended" => self.ended(worker, partition, epoch, at),
             "holding" => {
-                self.holding.insert(worker.to_owned(), number("in_hand"));
+                self.holding.insert(worker.to_owned());
             }
             "refused_sink_write" => self.refused_sink_writes.push(refusal()),
             "refused_offset_commit" => self.refused_offset_commits.push(refusal()),

@@ -66,24 +66,22 @@ pub(super) struct Story {
 }
 
 pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
-    let kept = args.keep.clone();
-    let temporary = match &kept {
+    // The temporary directory is removed when this function returns.
+    let temporary;
+    let folder = match &args.keep {
         Some(folder) => {
             prepare_folder(folder)?;
-            None
+            folder.as_path()
         }
-        None => Some(
-            tempfile::tempdir()
-                .map_err(|error| Failure::failed(format!("no temporary directory: {error}")))?,
-        ),
+        None => {
+            temporary = tempfile::tempdir()
+                .map_err(|error| Failure::failed(format!("no temporary directory: {error}")))?;
+            temporary.path()
+        }
     };
-    let folder = match (&kept, &temporary) {
-        (Some(folder), _) => folder.clone(),
-        (None, Some(temporary)) => temporary.path().to_owned(),
-        (None, None) => return Err(Failure::failed("no directory")),
-    };
-    let outcome = play(args, folder.clone()).await.map_err(|cause| broken_off(&cause));
-    if let Some(folder) = &kept {
+
+    let outcome = play(args, folder.to_owned()).await.map_err(|cause| broken_off(&cause));
+    if let Some(folder) = &args.keep {
         line(format_args!("kept: {}", folder.display()));
     }
     let report = outcome?;
@@ -231,7 +229,7 @@ impl Story {
     async fn freeze(&mut self, worker: usize, others: &[&str]) -> Result<(), String> {
         let name = WORKERS[worker];
         self.order(worker, "hold").await?;
-        self.until("a batch is in hand", |ledger| ledger.holding.contains_key(name)).await?;
+        self.until("a batch is in hand", |ledger| ledger.holding.contains(name)).await?;
         let owned = self.ledger.owned_by(name);
         self.workers[worker]
             .freeze()

@@ -130,7 +130,6 @@ pub(crate) async fn run(args: &WorkerArgs) -> Result<(), Failure> {
             .map_err(|error| failed(&error))?;
     drop(tokio::spawn(take_orders(Arc::clone(&worker), consumer.stopper())));
     drop(tokio::spawn(freeze_when_asked(Arc::clone(&worker))));
-    tell(json!({ "event": "started", "member": member }));
     let stopped = consumer
         .run(move |owned| {
             let worker = Arc::clone(&worker);
@@ -170,7 +169,7 @@ async fn take_orders(worker: Arc<Worker>, stopper: Stopper) {
 async fn hold(worker: Arc<Worker>) {
     let closed = worker.gate.lock.write().await;
     worker.gate.records_in_hand().await;
-    tell(json!({ "event": "holding", "in_hand": worker.gate.in_hand.load(Ordering::SeqCst) }));
+    tell(json!({ "event": "holding" }));
     worker.gate.go.notified().await;
     drop(closed);
 }
@@ -206,15 +205,12 @@ impl Worker {
         let (mut input, mut offsets) = owned.split();
         let mut writer = self.sink.writer(&grant);
         self.say("owned", &grant, json!({}));
-        let mut first = true;
         let result = loop {
             let Some(batch) = input.next_batch(&LIMITS).await else { break Ok(()) };
             self.gate.in_hand.fetch_add(1, Ordering::SeqCst);
             let passed = self.gate.lock.read().await;
             self.gate.in_hand.fetch_sub(1, Ordering::SeqCst);
-            if std::mem::take(&mut first) {
-                self.say("first", &grant, json!({ "offset": batch.first().get() }));
-            }
+
             let copied = self.copy(&grant, &mut writer, &mut offsets, &batch).await;
             drop(passed);
             if let Err(error) = copied {

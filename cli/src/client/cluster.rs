@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::Value;
 use tenure_model::ErrorCode;
-use tenure_sdk::session::{CallError, CoordinatorClient, Credentials, Repeat};
+use tenure_sdk::session::{CallError, CoordinatorClient, Credentials};
 use tonic::{Response, Status};
 
 use crate::client::connect::CONNECTION;
@@ -83,11 +83,11 @@ impl Cluster {
         is_read: bool,
     ) -> Result<T, Failure> {
         let is_sent = AtomicBool::new(false);
-        let call = self.client.call(Repeat::Safe, self.timeout, |channel| {
+        let send = async |service: &mut S, request| {
             is_sent.store(true, Ordering::Relaxed);
-            let (method, request) = (&method, request.clone());
-            async move { Ok(method(&mut S::open(channel), request).await?.into_inner()) }
-        });
+            method(service, request).await
+        };
+        let call = super::call(&self.client, self.timeout, send, request);
 
         let explained = async {
             let failure = silence::explain(self).await;

@@ -18,4 +18,4 @@ pub(crate) mod survey;
 
 pub(crate) use cluster::{Cluster, QueryArgs, request_id};
 pub(crate) use connect::ConnectArgs;
-pub(crate) use services::{Letters, Nodes, Offsets, Operator, Ownership, Service};
+pub(crate) use services::{Letters, Nodes, Offsets, Operator, Ownership, Service, call};

@@ -1,7 +1,10 @@
 //! The gRPC services of a coordinator node.
 
+use std::time::Duration;
+
 use tenure_proto::v1;
-use tenure_sdk::session::Channel;
+use tenure_sdk::session::{CallError, Channel, CoordinatorClient, Repeat};
+use tonic::{Response, Status};
 
 pub(crate) type Letters = v1::letters_client::LettersClient<Channel>;
 pub(crate) type Nodes = v1::cluster_client::ClusterClient<Channel>;
@@ -17,32 +20,29 @@ pub(crate) trait Service {
     fn open(channel: Channel) -> Self;
 }
 
-impl Service for Letters {
-    fn open(channel: Channel) -> Self {
-        Self::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
-    }
+/// The generated clients have the same methods, but no common trait.
+macro_rules! services {
+    ($($client:ty),+) => {
+        $(impl Service for $client {
+            fn open(channel: Channel) -> Self {
+                Self::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
+            }
+        })+
+    };
 }
 
-impl Service for Nodes {
-    fn open(channel: Channel) -> Self {
-        Self::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
-    }
-}
+services!(Letters, Nodes, Offsets, Operator, Ownership);
 
-impl Service for Offsets {
-    fn open(channel: Channel) -> Self {
-        Self::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
-    }
-}
-
-impl Service for Operator {
-    fn open(channel: Channel) -> Self {
-        Self::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
-    }
-}
-
-impl Service for Ownership {
-    fn open(channel: Channel) -> Self {
-        Self::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
-    }
+/// Calls a method that is safe to repeat, on whichever node responds within `timeout`.
+pub(crate) async fn call<S: Service, R: Clone, T>(
+    client: &CoordinatorClient,
+    timeout: Duration,
+    method: impl AsyncFn(&mut S, R) -> Result<Response<T>, Status>,
+    request: R,
+) -> Result<T, CallError> {
+    let attempt = |channel| {
+        let (method, request) = (&method, request.clone());
+        async move { Ok(method(&mut S::open(channel), request).await?.into_inner()) }
+    };
+    client.call(Repeat::Safe, timeout, attempt).await
 }

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tenure_coordinator::settings::{NodeSettings, Peer, RaftLengths, StartMode};
 use tenure_proto::v1;
-use tenure_sdk::session::Channel;
-use tenure_sdk::session::{CallError, CoordinatorClient, Repeat};
+use tenure_sdk::session::{CallError, CoordinatorClient};
 use tokio::sync::mpsc;
 
 use super::processes::Process;
+use crate::client::{Operator, Ownership, call};
 
 const NODES: u64 = 3;
 
@@ -24,9 +24,6 @@ pub(crate) struct Cluster {
     pub(crate) addresses: Vec<String>,
     pub(crate) client: CoordinatorClient,
 }
-
-type Ownership = v1::ownership_client::OwnershipClient<Channel>;
-type Operator = v1::operator_client::OperatorClient<Channel>;
 
 impl Cluster {
     /// Writes three settings files into `folder` and starts a node with each. The first one has the client port `wanted`,
@@ -88,12 +85,8 @@ impl Cluster {
     pub(crate) async fn raft_leader(&self) -> Result<u64, String> {
         let asked = Instant::now();
         while asked.elapsed() < CALL {
-            let answer = self
-                .client
-                .call(Repeat::Safe, CALL, |channel| async move {
-                    let mut client = Ownership::new(channel);
-                    Ok(client.describe_cluster(v1::DescribeClusterRequest {}).await?.into_inner())
-                })
+            let request = v1::DescribeClusterRequest {};
+            let answer = call(&self.client, CALL, Ownership::describe_cluster, request)
                 .await
                 .map_err(|error| error.to_string())?;
             if answer.leader != 0 && self.is_running(answer.leader) {
@@ -137,12 +130,7 @@ impl Cluster {
         group: &str,
     ) -> Result<v1::DescribeGroupResponse, CallError> {
         let request = v1::DescribeGroupRequest { group: group.to_owned() };
-        self.client
-            .call(Repeat::Safe, CALL, |channel| {
-                let request = request.clone();
-                async move { Ok(Ownership::new(channel).describe_group(request).await?.into_inner()) }
-            })
-            .await
+        call(&self.client, CALL, Ownership::describe_group, request).await
     }
 
     /// Moves one partition by hand.
@@ -165,12 +153,7 @@ impl Cluster {
             to_member: to.to_owned(),
             lasts_ms: 0,
         };
-        self.client
-            .call(Repeat::Safe, CALL, |channel| {
-                let request = request.clone();
-                async move { Ok(Operator::new(channel).r#move(request).await?.into_inner()) }
-            })
-            .await
+        call(&self.client, CALL, Operator::r#move, request).await
     }
 }
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use tenure_model::{ErrorCode, MemberId};
 use tenure_proto::v1;
-use tenure_sdk::session::{CallError, CoordinatorClient, Repeat};
+use tenure_sdk::session::{CallError, CoordinatorClient};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::client::{ConnectArgs, Ownership, Service as _, handshake};
+use crate::client::{ConnectArgs, Ownership, call, handshake};
 use crate::error::{Failure, exit};
 
 /// How long connecting, joining and receiving a free lock may take, however short the wait.
@@ -75,11 +75,8 @@ impl Waiter<'_> {
     }
 
     async fn owner(&self, client: &CoordinatorClient) -> Result<Owner, CallError> {
-        let query = client.call(Repeat::Safe, QUERY, |channel| {
-            let request = v1::DescribeGroupRequest { group: self.group.to_owned() };
-            async move { Ok(Ownership::open(channel).describe_group(request).await?.into_inner()) }
-        });
-        let group = match query.await {
+        let request = v1::DescribeGroupRequest { group: self.group.to_owned() };
+        let group = match call(client, QUERY, Ownership::describe_group, request).await {
             Ok(group) => group,
             Err(CallError::Refused(refused)) if refused.code == ErrorCode::UnknownGroup => {
                 return Ok(Owner::Undecided(refused.to_string()));

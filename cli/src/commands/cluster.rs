@@ -39,26 +39,23 @@ pub(crate) async fn run(args: &ClusterArgs) -> Result<(), Failure> {
         Some(ClusterCommand::Recover(args)) => recovery::recover(&cluster, args).await,
         Some(ClusterCommand::ConfirmMove(args)) => recovery::confirm_move(&cluster, args).await,
         Some(ClusterCommand::Settings(args)) => {
-            settings(&cluster, args).await.map_err(|failure| match failure.exit {
-                exit::UNKNOWN => Failure {
-                    message: "UNKNOWN: the change was not confirmed in time\n\
-                              next: look with `tenure cluster settings`, or repeat it"
-                        .to_owned(),
-                    ..failure
-                },
-                _ => failure,
-            })
+            let next = "look with `tenure cluster settings`, or repeat it";
+            settings(&cluster, args).await.map_err(|failure| explain_unknown(failure, next))
         }
-        Some(command) => change(&cluster, command).await.map_err(|failure| match failure.exit {
-            exit::UNKNOWN => Failure {
-                message: "UNKNOWN: the change was not confirmed in time\n\
-                          next: look with `tenure cluster`, or repeat it: a change that is done is not done twice"
-                    .to_owned(),
-                ..failure
-            },
-            _ => failure,
-        }),
+        Some(command) => {
+            let next =
+                "look with `tenure cluster`, or repeat it: a change that is done is not done twice";
+            change(&cluster, command).await.map_err(|failure| explain_unknown(failure, next))
+        }
     }
+}
+
+/// Replaces the usual advice for an unknown outcome, which names a request ID.
+fn explain_unknown(failure: Failure, next: &str) -> Failure {
+    if failure.exit != exit::UNKNOWN {
+        return failure;
+    }
+    Failure::unknown("UNKNOWN: the change was not confirmed in time").next(next)
 }
 
 async fn change(cluster: &Cluster, command: &ClusterCommand) -> Result<(), Failure> {

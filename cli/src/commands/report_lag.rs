@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use clap::Args;
 use futures::StreamExt as _;
@@ -21,7 +21,7 @@ use crate::client::kafka::KafkaArgs;
 use crate::client::{Cluster, ConnectArgs, Offsets, Ownership, QueryArgs};
 use crate::error::Failure;
 use crate::input::time::milliseconds_in;
-use crate::render::Output;
+use crate::render::{Output, now_ms};
 use crate::signals::asked_to_stop;
 
 /// Poll Kafka to report lag in seconds and the lag of unowned partitions.
@@ -130,9 +130,7 @@ impl Reporter {
         before: &BTreeMap<Partition, Look>,
     ) -> Result<BTreeMap<Partition, Look>, String> {
         let described = self.cluster.describe(name).await.map_err(|failure| failure.message)?;
-        let now_ms = u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis());
-        let now_ms = now_ms.unwrap_or(u64::MAX);
-        let looks = look(&*self.source, &described, before, now_ms).await;
+        let looks = look(&*self.source, &described, before, now_ms()).await;
         let looks = looks.map_err(|error| error.to_string())?;
         let ends = looks.iter().map(|(partition, look)| v1::PartitionEnd {
             partition: Some(partition_to_wire(*partition)),

@@ -23,7 +23,7 @@ impl Metadata {
         let metadata = self.of(info);
         to["metadata"] = json!(metadata.and_then(|bytes| std::str::from_utf8(bytes).ok()));
         if let Some(bytes) = metadata.filter(|bytes| std::str::from_utf8(bytes).is_err()) {
-            to["metadata_hex"] = json!(hexadecimal(bytes));
+            to["metadata_hex"] = json!(hex::encode(bytes));
         }
     }
 
@@ -31,17 +31,13 @@ impl Metadata {
     pub(crate) fn cell(&self, info: &v1::PartitionInfo) -> String {
         let Some(bytes) = self.of(info) else { return "-".to_owned() };
         let text = std::str::from_utf8(bytes)
-            .map_or_else(|_| format!("0x{}", hexadecimal(bytes)), str::to_owned);
+            .map_or_else(|_| format!("0x{}", hex::encode(bytes)), str::to_owned);
         if text.chars().count() <= CELL_CHARS_MAX {
             return text;
         }
         let start: String = text.chars().take(CELL_CHARS_MAX).collect();
         format!("{start}… ({} bytes)", bytes.len())
     }
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

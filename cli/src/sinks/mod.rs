@@ -20,6 +20,7 @@ mod trial;
 mod url;
 
 pub(crate) use self::database::Database;
+pub(crate) use self::postgres::words;
 pub(crate) use self::url::SinkUrl;
 
 /// What to do about a sink whose driver is a feature that this build was made without.

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use look::Server;
 use tenure_model::Epoch;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::{FenceStore, SinkError, StoredLeaderEpoch};
+use tenure_sdk::sink::{FenceStore, StoredLeaderEpoch};
 use tenure_sink_mysql::sqlx::mysql::{MySqlConnectOptions, MySqlRow};
 use tenure_sink_mysql::sqlx::{
     self, AssertSqlSafe, ConnectOptions as _, Connection as _, MySqlConnection, Row as _,
 };
-use tenure_sink_mysql::{MysqlSettings, MysqlSink, MysqlWriter};
+use tenure_sink_mysql::{MysqlSettings, MysqlSink};
 
 use super::report::Report;
 use super::trial;
@@ -80,8 +80,7 @@ async fn tell(connection: &mut MySqlConnection, sql: &str) -> Result<(), sqlx::E
 
 /// A text as a literal that needs no escaping.
 fn literal(text: &str) -> String {
-    let digits: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
-    format!("X'{digits}'")
+    format!("X'{}'", hex::encode(text))
 }
 
 async fn connection_id(connection: &mut MySqlConnection) -> Result<String, sqlx::Error> {
@@ -163,10 +162,7 @@ async fn try_out(
     };
     let may_delete = tell(connection, &format!("DELETE FROM `{table}` WHERE FALSE")).await.is_ok();
     let resource = if may_delete { trial::resource() } else { trial::reused_resource() };
-    let write = async |writer: &mut MysqlWriter, next| -> Result<(), SinkError> {
-        writer.begin().await?.commit(next).await
-    };
-    trial::run(report, &sink, &resource, write).await;
+    trial::run_on_store(report, &sink, &resource).await;
     let stored = sink.stored_leader_epoch(&Grant::external(resource.clone(), Epoch::FIRST)).await;
     report.leader_epochs(matches!(stored, Ok(StoredLeaderEpoch::Absent)), table);
     if !may_delete {

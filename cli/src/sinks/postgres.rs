@@ -7,9 +7,7 @@ use std::time::{Duration, Instant};
 
 use tenure_sdk::sink::SinkError;
 use tenure_sink_postgres::statements::INSPECT;
-use tenure_sink_postgres::{
-    PostgresSettings, PostgresSink, PostgresUrl, PostgresWriter, classify, exposure, sql,
-};
+use tenure_sink_postgres::{PostgresSettings, PostgresSink, PostgresUrl, classify, exposure, sql};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 
@@ -58,7 +56,7 @@ pub(super) async fn check(report: &mut Report, url: &PostgresUrl, table: &str) {
 }
 
 /// The server's own words: the driver's text is only `db error`.
-fn words(error: &tokio_postgres::Error) -> String {
+pub(crate) fn words(error: &tokio_postgres::Error) -> String {
     match error.as_db_error() {
         Some(cause) => format!("{} ({})", cause.message(), cause.code().code()),
         None => describe(error),
@@ -189,10 +187,7 @@ async fn try_out(report: &mut Report, url: &PostgresUrl, client: &Client, table:
     };
     let may_delete = holds(client, "SELECT has_table_privilege($1, 'DELETE')", &[table]).await;
     let resource = if may_delete { trial::resource() } else { trial::reused_resource() };
-    let write = async |writer: &mut PostgresWriter, next| -> Result<(), SinkError> {
-        writer.begin().await?.commit(next).await
-    };
-    trial::run(report, &sink, &resource, write).await;
+    trial::run_on_store(report, &sink, &resource).await;
     if !may_delete {
         return report.ok("clean-up", trial::KEPT);
     }

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use tenure_sdk::grant::Resource;
-use tenure_sdk::sink::SinkError;
 use tenure_sink_redis::redis::aio::MultiplexedConnection;
 use tenure_sink_redis::redis::{self, Client, RedisError};
-use tenure_sink_redis::{RedisSettings, RedisSink, RedisWriter};
+use tenure_sink_redis::{RedisSettings, RedisSink};
 
 use super::report::Report;
 use super::trial;
@@ -119,10 +118,7 @@ async fn try_out(
         Err(error) => return report.fail("trial", error.to_string(), "see the message"),
     };
     let resource = trial::resource();
-    let write = async |writer: &mut RedisWriter, next| -> Result<(), SinkError> {
-        writer.begin().await?.commit(next).await
-    };
-    trial::run(report, &sink, &resource, write).await;
+    trial::run_on_store(report, &sink, &resource).await;
     let key = key(&resource, fence);
     let deleted = redis::cmd("DEL").arg(&key).query_async::<u32>(connection).await;
     match deleted {

@@ -4,8 +4,7 @@ use std::path::Path;
 
 use rusqlite::{Connection, OpenFlags};
 use tenure_platform::FileSystem;
-use tenure_sdk::sink::SinkError;
-use tenure_sink_sqlite::{SqliteSettings, SqliteSink, SqliteWriter};
+use tenure_sink_sqlite::{SqliteSettings, SqliteSink};
 
 use super::report::Report;
 use super::trial;
@@ -135,10 +134,7 @@ async fn try_out(report: &mut Report, path: &Path, table: &str) {
         }
     };
     let resource = trial::resource();
-    let write = async |writer: &mut SqliteWriter, next| -> Result<(), SinkError> {
-        writer.begin().await?.commit(next).await
-    };
-    trial::run(report, &sink, &resource, write).await;
+    trial::run_on_store(report, &sink, &resource).await;
     let delete = format!("DELETE FROM `{table}` WHERE resource = ?1");
     let name = resource.to_string();
     match sink.with_connection(move |connection| connection.execute(&delete, [&name])).await {

@@ -1,13 +1,14 @@
 //! The harmless part of the conformance kit: two owners of a resource that nobody else has.
 
-use std::time::UNIX_EPOCH;
-
 use tenure_model::{Epoch, NextOffset};
 use tenure_sdk::grant::{Grant, Resource};
-use tenure_sdk::sink::{FencedSink, FencedWriter, Registered, SinkError, Verified};
+use tenure_sdk::sink::{
+    FenceStore, FenceWriter, FencedSink, FencedWriter, Registered, SinkError, Verified,
+};
 
 use super::describe;
 use super::report::Report;
+use crate::render::now_ms;
 
 /// First word of the resources that a check makes up, and removes again.
 pub(super) const PREFIX: &str = "tenure-check";
@@ -26,6 +27,16 @@ pub(super) fn reused_resource() -> Resource {
     Resource::named(&format!("{PREFIX}/reused")).expect("two words of plain characters")
 }
 
+/// Runs the trial on a store that has transactions.
+pub(super) async fn run_on_store<S: FenceStore>(
+    report: &mut Report,
+    sink: &S,
+    resource: &Resource,
+) {
+    let write = async |writer: &mut FenceWriter<S>, next| writer.begin().await?.commit(next).await;
+    run(report, sink, resource, write).await;
+}
+
 /// Lets one owner write, registers the next, and sees the first refused. `write` moves the offset and writes no data.
 pub(super) async fn run<S: FencedSink>(
     report: &mut Report,
@@ -34,8 +45,7 @@ pub(super) async fn run<S: FencedSink>(
     write: impl AsyncFn(&mut S::Writer, NextOffset) -> Result<(), SinkError>,
 ) {
     // Epochs and offsets of a reused row must exceed those of the previous check.
-    let now_ms = UNIX_EPOCH.elapsed().map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(0));
-    let base = if *resource == reused_resource() { now_ms } else { 0 };
+    let base = if *resource == reused_resource() { now_ms() } else { 0 };
     let offset = |step: u64| NextOffset::new(base + step).expect("a time is below 2^63");
     let grant = |epoch: u64| {
         Grant::external(resource.clone(), Epoch::new(base + epoch).expect("a time is below 2^63"))

@@ -22,6 +22,7 @@ use crate::client::operator::actor;
 use crate::error::Failure;
 use crate::render::count;
 use crate::sinks::stored::{DEFERRED, LETTERS};
+use crate::sinks::words;
 
 /// How long a change waits for a suspended retry in a service's process.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -205,7 +206,9 @@ impl Database for Session<'_> {
     fn query<'a>(&'a self, query: &'a str) -> BoxFuture<'a, Result<Rows, BoxError>> {
         Box::pin(async move {
             let mut rows = Rows::new();
-            for message in self.direct.client.simple_query(query).await.map_err(cause)? {
+            for message in
+                self.direct.client.simple_query(query).await.map_err(|error| words(&error))?
+            {
                 if let SimpleQueryMessage::Row(row) = message {
                     rows.push((0..row.len()).map(|at| row.get(at).map(str::to_owned)).collect());
                 }
@@ -235,7 +238,10 @@ impl<'a> Claim<'a> for &'a Session<'_> {
             self.query(&tables.statements(&stored::Change::Operator(change)).join("; ")).await?;
 
             let note = "SELECT set_config('tenure.entry', $1, true)";
-            client.query_typed(note, &[(&entry, Type::TEXT)]).await.map_err(cause)?;
+            client
+                .query_typed(note, &[(&entry, Type::TEXT)])
+                .await
+                .map_err(|error| words(&error))?;
 
             self.may_have_changed.store(true, Ordering::Relaxed);
             let commit =
@@ -245,13 +251,6 @@ impl<'a> Claim<'a> for &'a Session<'_> {
     }
 }
 
-fn cause(error: tokio_postgres::Error) -> String {
-    match error.as_db_error() {
-        Some(cause) => format!("{} ({})", cause.message(), cause.code().code()),
-        None => describe(&error),
-    }
-}
-
 fn failed(error: tokio_postgres::Error) -> Failure {
-    Failure::failed(cause(error))
+    Failure::failed(words(&error))
 }

@@ -274,14 +274,16 @@ fn data(excerpt: Option<&v1::Excerpt>) -> Option<&[u8]> {
 
 /// A string, or an object with the key `hex` for bytes that are not UTF-8.
 fn bytes(bytes: Option<&[u8]>) -> Value {
-    let convert =
-        |bytes| str::from_utf8(bytes).map_or_else(|_| json!({ "hex": to_hex(bytes) }), Value::from);
+    let convert = |bytes| {
+        str::from_utf8(bytes).map_or_else(|_| json!({ "hex": hex::encode(bytes) }), Value::from)
+    };
     bytes.map_or(Value::Null, convert)
 }
 
 fn text(bytes: Option<&[u8]>) -> String {
-    let convert =
-        |bytes| str::from_utf8(bytes).map_or_else(|_| format!("0x{}", to_hex(bytes)), Into::into);
+    let convert = |bytes| {
+        str::from_utf8(bytes).map_or_else(|_| format!("0x{}", hex::encode(bytes)), Into::into)
+    };
     bytes.map_or_else(|| "-".to_owned(), convert)
 }
 
@@ -290,8 +292,4 @@ fn shorten(text: &str, chars_max: usize) -> String {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

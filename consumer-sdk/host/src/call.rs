@@ -186,9 +186,9 @@ pub struct Failure {
     /// One line, for operators. What may quote a record is among its [details](tenure::sdk::details).
     pub message: String,
     /// What the user's code wants for the record, if it raised the exception for that.
-    pub decision: Option<Decision>,
+    pub(crate) decision: Option<Decision>,
     /// How long the user's code wants the partition to wait before the record comes again.
-    pub pause_ms: Option<u32>,
+    pub(crate) pause_ms: Option<u32>,
     /// The SQLSTATE, or the name of SQLite's result code.
     pub code: Option<String>,
     /// PostgreSQL's `DETAIL`.
@@ -204,5 +204,16 @@ pub struct Failure {
 impl Failure {
     pub(crate) fn new(message: impl Into<String>) -> Self {
         Self { message: message.into(), ..Self::default() }
+    }
+
+    /// Records what the user's code wants, by the name that the bindings use. Any other name is a plain failure.
+    pub fn decide(&mut self, name: &str, delay: Duration) {
+        match name {
+            "reject" => self.decision = Some(Decision::Reject),
+            "defer" => self.decision = Some(Decision::Defer(delay)),
+            "skip" => self.decision = Some(Decision::Skip),
+            "pause" => self.pause_ms = Some(delay.as_millis().try_into().unwrap_or(u32::MAX)),
+            _ => {}
+        }
     }
 }

@@ -92,11 +92,20 @@ impl Plan {
     pub fn add_topic(
         &mut self,
         name: String,
-        conditions: Vec<Condition>,
+        headers: Vec<(String, Vec<u8>)>,
+        fields: Vec<(String, String)>,
         takes_batches: bool,
         shares: Option<bool>,
         concurrency: Option<u16>,
     ) {
+        let mut conditions = Vec::new();
+        for (name, value) in headers {
+            Condition::Header(name, vec![value]).add_to(&mut conditions);
+        }
+        for (path, value) in fields {
+            Condition::Field(path, vec![value]).add_to(&mut conditions);
+        }
+
         self.topics.push(Topic {
             name,
             conditions,

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure::backend::{Decision, Delivery, Entry, Value};
+use tenure::backend::{Delivery, Entry, Value};
 use tenure::sdk::sink::SinkError;
 use tenure_host::{Call, Command, Failure, Reply};
 
@@ -237,14 +237,7 @@ fn read_failure(input: &mut Reader<'_>) -> Failure {
 
     let decision = input.text();
     let delay = Duration::from_millis(input.long().unsigned_abs());
-    failure.decision = match decision.as_str() {
-        "reject" => Some(Decision::Reject),
-        "defer" => Some(Decision::Defer(delay)),
-        "skip" => Some(Decision::Skip),
-        _ => None,
-    };
-    failure.pause_ms =
-        (decision == "pause").then(|| delay.as_millis().try_into().unwrap_or(u32::MAX));
+    failure.decide(&decision, delay);
 
     failure.code = input.optional_text();
     failure.detail = input.optional_text().map(Into::into);

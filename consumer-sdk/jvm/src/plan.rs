@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use tenure::backend::Condition;
 use tenure::testing::Drill;
 use tenure_host::log::{self, Level};
 use tenure_host::{Host, Plan, Store, Task};
@@ -51,17 +50,12 @@ fn read_waits(plan: &mut Plan, input: &mut Reader<'_>) {
 
 fn add_topic(plan: &mut Plan, input: &mut Reader<'_>) {
     let name = input.text();
-    let mut conditions = Vec::new();
-    for (header, value) in input.list(Reader::pair) {
-        Condition::Header(header, vec![value.into_bytes()]).add_to(&mut conditions);
-    }
-    for (path, value) in input.list(Reader::pair) {
-        Condition::Field(path, vec![value]).add_to(&mut conditions);
-    }
+    let headers = input.list(|input| (input.text(), input.text().into_bytes()));
+    let fields = input.list(Reader::pair);
 
     let takes_batches = input.flag();
     let shares = input.optional::<u8>().map(|shares| shares == 1);
-    plan.add_topic(name, conditions, takes_batches, shares, input.optional());
+    plan.add_topic(name, headers, fields, takes_batches, shares, input.optional());
     if let Some(count) = input.optional() {
         plan.set_parallel_keys(count);
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use pyo3::prelude::*;
-use tenure::backend::{Decision, Delivery, Entry, Value};
+use tenure::backend::{Delivery, Entry, Value};
 use tenure::sdk::source::Record;
 use tenure_host::{Command, Failure, Reply};
 
@@ -43,38 +43,23 @@ pub(crate) struct Call {
 
 impl Call {
     pub(crate) fn new(call: tenure_host::Call) -> Self {
-        let (kind, text) = match &call.command {
-            Command::Run(sql) => ("run", sql.as_str()),
-            Command::Begin(sql) => ("begin", sql.as_str()),
-            Command::Execute(sql) => ("execute", sql.as_str()),
-            Command::Commit(sql, _) => ("commit", sql.as_str()),
-            Command::Chain(link) => ("chain", link.text.as_str()),
-            Command::Decode(_, records) => ("decode", records[0].topic.as_str()),
-            Command::Handle(_, entries) => ("handle", entries[0].record.topic.as_str()),
-            Command::Before(_, entry) => ("before", entry.record.topic.as_str()),
-            Command::Flush => ("flush", ""),
-            Command::RollBack(sql) => ("roll_back", *sql),
-            Command::RenewPool => ("renew_pool", ""),
-            Command::ProcessId => ("process_id", ""),
-            Command::Close => ("close", ""),
-            Command::IsWaiting => ("is_waiting", ""),
+        let (kind, text, route) = match &call.command {
+            Command::Run(sql) => ("run", sql.as_str(), 0),
+            Command::Begin(sql) => ("begin", sql.as_str(), 0),
+            Command::Execute(sql) => ("execute", sql.as_str(), 0),
+            Command::Commit(sql, _) => ("commit", sql.as_str(), 0),
+            Command::Chain(link) => ("chain", link.text.as_str(), 0),
+            Command::Decode(route, records) => ("decode", records[0].topic.as_str(), *route),
+            Command::Handle(route, entries) => ("handle", entries[0].record.topic.as_str(), *route),
+            Command::Before(route, entry) => ("before", entry.record.topic.as_str(), *route),
+            Command::Flush => ("flush", "", 0),
+            Command::RollBack(sql) => ("roll_back", *sql, 0),
+            Command::RenewPool => ("renew_pool", "", 0),
+            Command::ProcessId => ("process_id", "", 0),
+            Command::Close => ("close", "", 0),
+            Command::IsWaiting => ("is_waiting", "", 0),
         };
-        let route = match &call.command {
-            Command::Decode(route, _) | Command::Handle(route, _) | Command::Before(route, _) => {
-                *route
-            }
-            Command::Run(_)
-            | Command::Begin(_)
-            | Command::Execute(_)
-            | Command::Commit(..)
-            | Command::Chain(_)
-            | Command::Flush
-            | Command::RollBack(_)
-            | Command::RenewPool
-            | Command::ProcessId
-            | Command::Close
-            | Command::IsWaiting => 0,
-        };
+
         let is_shared = call.is_shared();
         let flush_after = call.flush_after().as_secs_f64();
         Self {
@@ -257,12 +242,7 @@ fn failure((message, decision, code, detail, routine): Described) -> Failure {
     failure.message = message;
     if let Some((kind, seconds)) = decision {
         let delay = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX);
-        match kind.as_str() {
-            "pause" => failure.pause_ms = Some(delay.as_millis().try_into().unwrap_or(u32::MAX)),
-            "defer" => failure.decision = Some(Decision::Defer(delay)),
-            "skip" => failure.decision = Some(Decision::Skip),
-            _ => failure.decision = Some(Decision::Reject),
-        }
+        failure.decide(&kind, delay);
     }
     failure.code = code;
     failure.detail = detail.map(Into::into);

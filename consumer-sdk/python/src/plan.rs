@@ -1,7 +1,6 @@
 //! Starts the tasks of a service.
 
 use pyo3::prelude::*;
-use tenure::backend::Condition;
 use tenure::testing::Drill;
 use tenure_host::{Store, Task};
 
@@ -44,14 +43,7 @@ impl Plan {
         shares: Option<bool>,
         concurrency: Option<u16>,
     ) {
-        let mut conditions = Vec::new();
-        for (name, value) in headers {
-            Condition::Header(name, vec![value]).add_to(&mut conditions);
-        }
-        for (path, value) in fields {
-            Condition::Field(path, vec![value]).add_to(&mut conditions);
-        }
-        self.0.add_topic(name, conditions, takes_batches, shares, concurrency);
+        self.0.add_topic(name, headers, fields, takes_batches, shares, concurrency);
     }
 
     fn set_parallel_keys(&mut self, count: u16) {

@@ -1,11 +1,11 @@
 """Lets a test call a handler directly, and lists what the test publishes."""
 
 import json
-from collections.abc import Coroutine
 from dataclasses import dataclass
 from typing import Any, Self
 
 from . import _effects, _outbox
+from ._context import run_blocking
 from ._step import Step
 from ._wires import resolve
 
@@ -67,11 +67,11 @@ class Capture:
         if hasattr(self._session, "__aenter__") or hasattr(self._session, "fetchval"):
             raise TypeError("the transaction is async: use `async with Capture(...)`")
 
-        _finish(self._open(is_async=False))
+        run_blocking(self._open(is_async=False))
         return self
 
     def __exit__(self, error_type: object, *_: object) -> None:
-        _finish(self._close(has_failed=error_type is not None))
+        run_blocking(self._close(has_failed=error_type is not None))
 
     async def __aenter__(self) -> Self:
         await self._open(is_async=True)
@@ -170,9 +170,3 @@ async def _query(tx: Any, sql: str, has_result: bool = True) -> Any:
 def _require_postgres(name: str | None) -> None:
     if name not in (None, "postgresql"):
         raise TypeError(f"publishing requires PostgreSQL: on {name}, use Capture() without `tx`")
-
-
-def _finish(work: Coroutine[Any, Any, None]) -> None:
-    """Runs a coroutine that blocks and never suspends."""
-    for _ in work.__await__():
-        raise AssertionError("a synchronous capture suspended")

@@ -1,4 +1,4 @@
-"""Runs a coroutine with context variables of its own."""
+"""Runs a coroutine without a task."""
 
 import types
 from collections.abc import Coroutine, Generator
@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 @types.coroutine
 def run_in(context: Context, coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
-    """Unlike a task, this needs no event loop, so it also works on a synchronous lane."""
+    """Gives a coroutine its own context variables. Unlike a task, this needs no event loop."""
     resume: Any = coroutine.send
     value = None
     while True:
@@ -24,3 +24,13 @@ def run_in(context: Context, coroutine: Coroutine[Any, Any, T]) -> Generator[Any
             resume, value = coroutine.send, (yield awaited)
         except BaseException as error:
             resume, value = coroutine.throw, error
+
+
+def run_blocking(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine of a synchronous lane or library, which never suspends."""
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        result: T = stop.value
+        return result
+    raise AssertionError("a synchronous coroutine suspended")

@@ -7,12 +7,11 @@ import os
 import threading
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Any, Literal, NamedTuple, TypeVar
 
 from . import _effects, _fork
-from ._context import run_in
+from ._context import run_blocking, run_in
 from ._drivers.base import Callback, Connection, Driver
 from ._drivers.checkout import is_pool_timeout
 from ._errors import HAS_BEGUN, Diagnosis, decision_of, describe, report, ungroup
@@ -112,9 +111,7 @@ class Lane:
             log(logging.ERROR, f"{text} ({where})", {"group": self._program.group, **self._handled})
 
     def _serve_blocking(self) -> None:
-        # Nothing on a synchronous lane suspends, so one step runs the whole coroutine.
-        with suppress(StopIteration):
-            self._serve().send(None)
+        run_blocking(self._serve())
 
     async def _serve(self) -> None:
         if self._connection:

@@ -5,12 +5,12 @@ import math
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from contextvars import ContextVar
 from itertools import groupby
 from time import monotonic
 from typing import Any, NamedTuple
 
+from ._context import run_blocking
 from ._errors import Reject, report
 from ._native import Error, effect_on_transaction
 from ._wires import diagnose, resolve
@@ -86,9 +86,7 @@ class Queue(ABC):
 
         if self._loop is None:
             if self.is_overdue:
-                # On a synchronous connection nothing suspends.
-                with suppress(StopIteration):
-                    self._keep_alive().send(None)
+                run_blocking(self._keep_alive())
         elif self._timer is None:
             self._set_timer(self._sent_at)
 

@@ -1,7 +1,6 @@
 """What a lane needs from a database driver."""
 
 from collections.abc import Callable, Coroutine, Mapping
-from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
 from .._errors import Diagnosis
@@ -109,12 +108,6 @@ class Connection(Protocol):
 
     def diagnose(self, error: BaseException) -> Diagnosis:
         """Finds the database error behind an exception."""
-
-
-def run_blocking(work: Coroutine[Any, Any, None]) -> None:
-    """Runs a coroutine of a synchronous driver, which never suspends."""
-    with suppress(StopIteration):
-        work.send(None)
 
 
 async def nothing() -> None:

@@ -9,11 +9,12 @@ from typing import Any, NoReturn
 from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
 
 from .. import _effects, _fork
+from .._context import run_blocking
 from .._log import log
 from .._native import Error, check_locks
 from .._unfenced import UnfencedWrites
 from .._wires import Rows, Wire, wire_of
-from .base import Callback, Driver, drain, run_blocking
+from .base import Callback, Driver, drain
 from .checkout import watch_psycopg_pool
 from .django_renewal import release, release_all, where_the_orm_runs, with_usable_connections
 from .django_tenancy import Tenancy

@@ -5,6 +5,7 @@ import random
 from collections.abc import Callable
 from typing import Any
 
+from .._context import run_blocking
 from .._errors import describe
 from .._native import Error, Settings
 from .._wires import diagnose, resolve
@@ -66,11 +67,7 @@ class Hosts:
         return failure
 
     def connect_blocking(self) -> Any:
-        try:
-            self.connect().send(None)
-        except StopIteration as finished:
-            return finished.value
-        raise AssertionError("a synchronous library does not suspend")
+        return run_blocking(self.connect())
 
     async def _read_login(self) -> dict[str, str]:
         if self._is_async and self._settings.has_database_login:

@@ -5,6 +5,7 @@ from typing import Any
 
 from psycopg.errors import PipelineAborted
 
+from .._context import run_blocking
 from .._queue import Queue, Run, Write
 from .._wires import resolve
 from .._wires.psycopg import text_of
@@ -70,9 +71,7 @@ class _FlushingLock:
         return getattr(self._lock, name)
 
     def __enter__(self) -> None:
-        # On a synchronous connection nothing suspends, so one step runs the whole coroutine.
-        with suppress(StopIteration):
-            self._queue.flush().send(None)
+        run_blocking(self._queue.flush())
         self._lock.acquire()
 
     def __exit__(self, *_: object) -> None:

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::impls::leader_id_std;
 use openraft::type_config::alias;
-use serde::de::{Deserialize, Deserializer, Visitor};
-use serde::ser::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 openraft::declare_raft_types!(
     /// How this project uses the raft library.
@@ -35,9 +34,7 @@ pub(crate) type Vote = alias::VoteOf<TypeConfig>;
 /// Id of one coordinator node. Never given to a second node, also not after the first is gone for good.
 ///
 /// At most 2^63 − 1.
-#[derive(
-    Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
-)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub u64);
 
@@ -54,7 +51,7 @@ impl fmt::Debug for NodeId {
 }
 
 /// Where a node can be reached, as `host:port`. Names are resolved anew for every connection.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeAddresses {
     /// For the other nodes of the cluster.
     pub raft_address: String,
@@ -92,25 +89,7 @@ impl Serialize for Payload {
 
 impl<'de> Deserialize<'de> for Payload {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Raw;
-
-        impl Visitor<'_> for Raw {
-            type Value = Payload;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("bytes")
-            }
-
-            fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Payload, E> {
-                Ok(Payload(Bytes::copy_from_slice(bytes)))
-            }
-
-            fn visit_byte_buf<E>(self, bytes: Vec<u8>) -> Result<Payload, E> {
-                Ok(Payload(bytes.into()))
-            }
-        }
-
-        deserializer.deserialize_byte_buf(Raw)
+        <&[u8]>::deserialize(deserializer).map(|bytes| Self(Bytes::copy_from_slice(bytes)))
     }
 }
 
@@ -118,33 +97,24 @@ impl<'de> Deserialize<'de> for Payload {
 ///
 /// Erased because the raft library wants one type for all machines. Never written or sent: the raft library asks
 /// for serde on it, and gets nothing in both directions.
-#[derive(Clone, Default)]
-pub(crate) struct Answer(Option<Arc<dyn Any + Send + Sync>>);
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Answer {
+    #[serde(skip)]
+    reply: Option<Arc<dyn Any + Send + Sync>>,
+}
 
 impl Answer {
     pub(crate) fn new<R: Send + Sync + 'static>(reply: R) -> Self {
-        Self(Some(Arc::new(reply)))
+        Self { reply: Some(Arc::new(reply)) }
     }
 
     pub(crate) fn get<R: Clone + 'static>(&self) -> Option<R> {
-        self.0.as_ref()?.downcast_ref().cloned()
+        self.reply.as_ref()?.downcast_ref().cloned()
     }
 }
 
 impl fmt::Debug for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_some() { "an answer" } else { "no answer" })
-    }
-}
-
-impl Serialize for Answer {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_unit()
-    }
-}
-
-impl<'de> Deserialize<'de> for Answer {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        <()>::deserialize(deserializer).map(|()| Self(None))
+        f.write_str(if self.reply.is_some() { "an answer" } else { "no answer" })
     }
 }

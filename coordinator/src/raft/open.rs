@@ -15,6 +15,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::{Connected, TcpIncoming};
 
@@ -35,7 +36,7 @@ use super::network::{Dial, Network, WINDOW_BYTES};
 use super::presence::{Files, stop_when_gone};
 use super::provenance::{self, Provenance};
 use super::rivals;
-use super::service::{Library, Part, RaftPort, Service};
+use super::service::{Library, Part, Service};
 use super::settings::{RaftSettings, RaftSettingsError, RaftTuning, Start};
 use super::snapshot::SnapshotStore;
 use super::types::NodeId;
@@ -442,9 +443,8 @@ pub(crate) struct Listening {
 }
 
 impl Listening {
-    fn start<M, I, S>(incoming: I, port: RaftPort<M>, tuning: RaftTuning) -> Self
+    fn start<I, S>(incoming: I, port: Routes, tuning: RaftTuning) -> Self
     where
-        M: Machine,
         I: Stream<Item = io::Result<S>> + Send + 'static,
         S: AsyncRead + AsyncWrite + Connected + Send + Unpin + 'static,
     {

@@ -1,13 +1,11 @@
 //! The server side: what other nodes ask of this one.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures::future::{BoxFuture, ready};
+use futures::future::ready;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryFutureExt as _};
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -15,12 +13,12 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotRespon
 use parking_lot::RwLock;
 use tenure_model::ErrorCode;
 use tenure_proto::raft::Packet;
-use tenure_proto::raft::raft_server::{self, Raft as RaftRpc, RaftServer};
+use tenure_proto::raft::raft_server::{Raft as RaftRpc, RaftServer};
 use tenure_proto::status_of_error;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::body::Body;
-use tonic::codegen::http;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::contact::LastContact;
@@ -100,11 +98,18 @@ impl<M: Machine> Service<M> {
         self.last_contact.clone()
     }
 
-    pub(crate) fn into_port(self, settings: &RaftSettings) -> RaftPort<M> {
+    /// What listens for the other nodes; clients that came to the wrong port are told so.
+    pub(crate) fn into_port(self, settings: &RaftSettings) -> Routes {
         let raft = RaftServer::new(self)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        RaftPort { raft, client_address: settings.addresses.client_address.as_str().into() }
+
+        let message =
+            format!("this is the raft port: clients go to {}", settings.addresses.client_address);
+        let refuse = move || {
+            ready(status_of_error(ErrorCode::InvalidArgument, &message, "").into_http::<Body>())
+        };
+        Routes::new(raft).into_axum_router().fallback(refuse).into()
     }
 
     pub(crate) fn introduce_as(&self, introduction: Introduction) {
@@ -156,38 +161,6 @@ fn check_caller(peer: Option<&Peer>, from: NodeId) -> Result<(), Status> {
             Err(Status::permission_denied(format!("the certificate is not that of node {from}")))
         }
         Some(_) | None => Ok(()),
-    }
-}
-
-/// What listens for the other nodes; clients that came to the wrong port are told so.
-pub(crate) struct RaftPort<M: Machine> {
-    raft: RaftServer<Service<M>>,
-    client_address: Arc<str>,
-}
-
-impl<M: Machine> Clone for RaftPort<M> {
-    fn clone(&self) -> Self {
-        Self { raft: self.raft.clone(), client_address: self.client_address.clone() }
-    }
-}
-
-impl<M: Machine> tonic::codegen::Service<http::Request<Body>> for RaftPort<M> {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
-
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let service = request.uri().path().split('/').nth(1);
-        if service == Some(raft_server::SERVICE_NAME) {
-            return self.raft.call(request);
-        }
-        let message = format!("this is the raft port: clients go to {}", self.client_address);
-        let refusal = status_of_error(ErrorCode::InvalidArgument, &message, "");
-        Box::pin(std::future::ready(Ok(refusal.into_http())))
     }
 }
 

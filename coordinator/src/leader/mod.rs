@@ -176,24 +176,9 @@ impl Leader {
         let mut out = Vec::new();
         self.time = self.clock.advance(state.time, now);
         for input in received {
-            match input {
-                Input::Applied { index, outcomes } => {
-                    self.follow(index, &outcomes, state);
-                    continue;
-                }
-                Input::Restored => {
-                    self.followed = Index::default();
-                    continue;
-                }
-                Input::SessionOpened { .. }
-                | Input::SessionClosed { .. }
-                | Input::Heartbeat(_)
-                | Input::PlaceClaimed(_)
-                | Input::EndsReported { .. }
-                | Input::ConfirmationAllowed
-                | Input::LeadershipConfirmed { .. }
-                | Input::ProposalEnded { .. }
-                | Input::PlanEnded { .. } => self.catch_up(state, &mut out),
+            // What the log says is taken over before everything else.
+            if !matches!(input, Input::Applied { .. } | Input::Restored) {
+                self.catch_up(state, &mut out);
             }
             self.take(input, state, now, &mut out);
         }
@@ -270,8 +255,8 @@ impl Leader {
 
     fn take(&mut self, input: Input, state: &State, now: Tick, out: &mut Vec<Output>) {
         match input {
-            // Taken over before everything else.
-            Input::Applied { .. } | Input::Restored => {}
+            Input::Applied { index, outcomes } => self.follow(index, &outcomes, state),
+            Input::Restored => self.followed = Index::default(),
             Input::SessionOpened { session, member, receipt, heartbeat } => {
                 let has_joined = heartbeat.is_none();
                 if has_joined && self.statuses.contains_key(&member) {

@@ -20,6 +20,7 @@ use crate::leader::reasons;
 use crate::raft::ProposeError;
 use crate::replica::GroupMachine;
 use crate::session::join::check_incarnation;
+use crate::session::validate::optional;
 use crate::views::heard::heard;
 use crate::views::pages::{self, Page};
 use crate::views::records::Question;
@@ -127,10 +128,7 @@ impl v1::ownership_server::Ownership for Services {
         if !wire.group.is_empty() {
             call.permit(&wire.group)?;
         }
-        let group = match wire.group.as_str() {
-            "" => None,
-            text => Some(name("group", text)?),
-        };
+        let group = optional("group", &wire.group)?;
         let (from, seen) = (Index(wire.from_revision), Incarnation(wire.incarnation));
         Ok(Response::new(self.open_watch(call.clone(), group, from, seen, wire.findings).await?))
     }

@@ -1,6 +1,7 @@
 //! Converts the messages of a member to commands. An error names the malformed field.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
 use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
@@ -18,8 +19,8 @@ use tenure_model::limits::{
     SUBSCRIPTION_TOPICS_MAX, TOPIC_PARTITIONS_MAX, TOPICS_MAX, WEIGHT_MAX,
 };
 use tenure_model::{
-    Epoch, Index, LabelName, LeaseSettings, MemberEpoch, Partition, ReplicaRacks, SecretHash,
-    TopicId, TopicName,
+    Epoch, Index, LabelName, LeaseSettings, MemberEpoch, NameError, Partition, ReplicaRacks,
+    SecretHash, TopicId, TopicName,
 };
 use tenure_proto::convert::{
     Malformed, at_most, epoch, group_settings, name, next_offset, partition,
@@ -51,10 +52,7 @@ pub fn join(wire: &v1::Join, defaults: LeaseSettings) -> Result<JoinGroup, Malfo
     Ok(JoinGroup {
         group: name("join.group", &wire.group)?,
         member: name("join.member", &wire.member)?,
-        instance: match wire.instance_id.as_str() {
-            "" => None,
-            text => Some(name("join.instance_id", text)?),
-        },
+        instance: optional("join.instance_id", &wire.instance_id)?,
         topics: topics.into_iter().collect(),
         settings: group_settings("join.settings", wire.settings.as_ref())?,
         ttl_ms,
@@ -66,10 +64,7 @@ pub fn join(wire: &v1::Join, defaults: LeaseSettings) -> Result<JoinGroup, Malfo
         prepares: wire.prepares || wire.hands_over,
         runs_at_once: false,
         silence_max_ms: silence_max_ms(wire)?,
-        follows: match wire.follows.as_str() {
-            "" => None,
-            text => Some(name("join.follows", text)?),
-        },
+        follows: optional("join.follows", &wire.follows)?,
         continues: wire.continues,
         selection: (wire.selection.as_deref())
             .map(|given| text("join.selection", given, SELECTION_BYTES_MAX))
@@ -105,6 +100,14 @@ pub(crate) fn read_label(
     wire: &v1::Label,
 ) -> Result<(LabelName, String), Malformed> {
     Ok((name(field, &wire.name)?, text(field, &wire.value, NAME_BYTES_MAX)?))
+}
+
+/// Reads a name that may be left out.
+pub(crate) fn optional<T>(field: &'static str, text: &str) -> Result<Option<T>, Malformed>
+where
+    T: FromStr<Err = NameError>,
+{
+    if text.is_empty() { Ok(None) } else { name(field, text).map(Some) }
 }
 
 fn silence_max_ms(wire: &v1::Join) -> Result<Option<u64>, Malformed> {

@@ -1,19 +1,18 @@
 //! Which records certain members have handled. Pure: from the state, and what was heard of members, to the answer.
 
 use std::collections::BTreeMap;
-use std::str::FromStr;
 
 use tenure_core::records::{Handled, Selection};
 use tenure_core::state::Group;
 use tenure_core::{Rejection, State};
 use tenure_model::limits::REQUEST_PARTITIONS_MAX;
-use tenure_model::{GroupId, NameError, NextOffset, Partition, Timestamp, TopicName};
+use tenure_model::{GroupId, NextOffset, Partition, Timestamp, TopicName};
 use tenure_proto::convert::{Malformed, name, partition, partition_to_wire};
 use tenure_proto::v1;
 
 use super::heard::is_reading;
 use crate::leader::member_status::{Held, Phase, Statuses};
-use crate::session::validate::labels;
+use crate::session::validate::{labels, optional};
 
 /// Most members that are named of those who handled later records.
 const OTHERS_NAMED_MAX: usize = 5;
@@ -46,13 +45,6 @@ impl Question {
             from: wire.from.as_ref().map(|from| partition("from", Some(from))).transpose()?,
         })
     }
-}
-
-fn optional<T>(field: &'static str, text: &str) -> Result<Option<T>, Malformed>
-where
-    T: FromStr<Err = NameError>,
-{
-    if text.is_empty() { Ok(None) } else { name(field, text).map(Some) }
 }
 
 /// Answers with as many partitions as one reset takes.

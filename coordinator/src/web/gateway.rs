@@ -4,7 +4,6 @@
 //! other caller. A streaming answer is one line of JSON for each message.
 
 use std::future::poll_fn;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -32,44 +31,33 @@ use crate::grpc::descriptors::{DESCRIPTORS, PACKAGE};
 /// How long a request's body may take. Whoever sends it is not known yet.
 const BODY_WAIT: Duration = Duration::from_secs(10);
 
-/// See the module.
-pub(super) struct Gateway {
-    grpc: Router,
-}
-
-impl Gateway {
-    pub(super) const fn new(grpc: Router) -> Self {
-        Self { grpc }
-    }
-
-    /// Calls the method at this node. Follows the redirect of a call that the node does not forward, with the caller's token.
-    async fn call(
-        &self,
-        method: &MethodDescriptor,
-        headers: &HeaderMap,
-        peer: Peer,
-        message: &Bytes,
-    ) -> Result<Response<Body>, Status> {
-        let dial = peer.caller.dial();
-        let mut own = request(method, headers, message);
-        // The services ask who it is that calls, and refuse whoever may not before they refer to the raft leader.
-        own.extensions_mut().insert(peer);
-        let answer = self.grpc.clone().call(own).await;
-        let answer = answer.unwrap_or_else(|never| match never {});
-        let refused = Status::from_header_map(answer.headers());
-        let leader = refused.map(|status| error_of_status(&status).leader_address);
-        let Some(leader) = leader.filter(|leader| !leader.is_empty()) else { return Ok(answer) };
-        let Some(dial) = dial else { return Ok(answer) };
-        let unreachable =
-            || Status::unavailable(format!("the raft leader at {leader} cannot be reached"));
-        let channel = Services::channel_through(&leader, Some(&dial));
-        let mut channel = channel.ok_or_else(unreachable)?;
-        let request = request(method, headers, message).map(tonic::body::Body::new);
-        let ready = poll_fn(|context| channel.poll_ready(context)).await;
-        ready.map_err(|_error| unreachable())?;
-        let answer = channel.call(request).await.map_err(|_error| unreachable())?;
-        Ok(answer.map(Body::new))
-    }
+/// Calls the method at this node. Follows the redirect of a call that the node does not forward, with the caller's token.
+async fn call(
+    mut grpc: Router,
+    method: &MethodDescriptor,
+    headers: &HeaderMap,
+    peer: Peer,
+    message: &Bytes,
+) -> Result<Response<Body>, Status> {
+    let dial = peer.caller.dial();
+    let mut own = request(method, headers, message);
+    // The services ask who it is that calls, and refuse whoever may not before they refer to the raft leader.
+    own.extensions_mut().insert(peer);
+    let answer = grpc.call(own).await;
+    let answer = answer.unwrap_or_else(|never| match never {});
+    let refused = Status::from_header_map(answer.headers());
+    let leader = refused.map(|status| error_of_status(&status).leader_address);
+    let Some(leader) = leader.filter(|leader| !leader.is_empty()) else { return Ok(answer) };
+    let Some(dial) = dial else { return Ok(answer) };
+    let unreachable =
+        || Status::unavailable(format!("the raft leader at {leader} cannot be reached"));
+    let channel = Services::channel_through(&leader, Some(&dial));
+    let mut channel = channel.ok_or_else(unreachable)?;
+    let request = request(method, headers, message).map(tonic::body::Body::new);
+    let ready = poll_fn(|context| channel.poll_ready(context)).await;
+    ready.map_err(|_error| unreachable())?;
+    let answer = channel.call(request).await.map_err(|_error| unreachable())?;
+    Ok(answer.map(Body::new))
 }
 
 fn find(service: &str, method: &str) -> Option<MethodDescriptor> {
@@ -79,7 +67,7 @@ fn find(service: &str, method: &str) -> Option<MethodDescriptor> {
 
 /// Answers one call.
 pub(super) async fn answer(
-    State(gateway): State<Arc<Gateway>>,
+    State(grpc): State<Router>,
     Path((service, method)): Path<(String, String)>,
     headers: HeaderMap,
     Extension(peer): Extension<Peer>,
@@ -107,7 +95,7 @@ pub(super) async fn answer(
             return refuse(StatusCode::BAD_REQUEST, ErrorCode::InvalidArgument, &message);
         }
     };
-    match gateway.call(&found, &headers, peer, &message).await {
+    match call(grpc, &found, &headers, peer, &message).await {
         Err(status) => refuse_as(&status),
         Ok(answer) => match Status::from_header_map(answer.headers()) {
             Some(status) if status.code() != Code::Ok => refuse_as(&status),

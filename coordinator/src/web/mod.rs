@@ -12,8 +12,6 @@ mod gateway;
 mod metrics;
 mod origin;
 
-use std::sync::Arc;
-
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
@@ -23,14 +21,12 @@ use axum::routing::{get, post};
 use crate::access;
 use crate::error::CallError;
 use crate::grpc::Services;
-use gateway::Gateway;
 
 /// Adds the paths above to those of the gRPC services.
 pub(crate) fn router(grpc: Router, services: Services) -> Router {
-    let gateway = Arc::new(Gateway::new(grpc.clone()));
     let api = Router::new()
         .route("/api/{service}/{method}", post(gateway::answer))
-        .with_state(Arc::clone(&gateway));
+        .with_state(grpc.clone());
     let rest = Router::new()
         .route("/", get(assets::index))
         .route("/ui/{name}", get(assets::file))

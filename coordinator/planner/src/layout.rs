@@ -64,10 +64,7 @@ impl<'a> Layout<'a> {
         let mut ranked: Vec<_> = ranked.collect();
         ranked.sort_unstable_by_key(|(rank, id, _)| (*rank, *id));
         let members: Vec<_> = ranked.into_iter().map(|(_, id, member)| (id, member)).collect();
-        let mut names = Names::default();
-        for (id, _) in &members {
-            names.add(*id);
-        }
+        let names = members.iter().map(|(id, _)| *id).collect();
         let fixed_loads = vec![0; members.len()];
         let families = families(input, &members);
         let mut layout = Self { input, members, names, families, void: Vec::new(), fixed_loads };
@@ -84,8 +81,10 @@ impl<'a> Layout<'a> {
     pub(crate) fn homes(&self, owners: &Owners) -> (Vec<Vec<Place>>, Vec<Partition>) {
         // Whoever is no member here has the last place, which is nobody's.
         let stranger = position(self.members.len());
-        let known =
-            owners.members().iter().map(|id| self.names.position(id.as_str()).unwrap_or(stranger));
+        let known = owners
+            .members()
+            .iter()
+            .map(|id| self.names.get_index_of(id).map_or(stranger, position));
         let known: Vec<MemberAt> = known.collect();
         let mut places = vec![NOBODY; self.members.len() + 1];
         let mut crowd: Option<&Family> = None;
@@ -237,7 +236,7 @@ fn homes_of_units(mut rows: Vec<Vec<Place>>, is_cordoned: impl Fn(Place) -> bool
 }
 
 fn place(names: &Names<&MemberId>, family: &Family, member: &MemberId) -> Option<Place> {
-    let at = names.position(member.as_str())?;
+    let at = position(names.get_index_of(member)?);
     let place = family.subscribers.binary_search(&at).ok()?;
     u32::try_from(place).ok()
 }
@@ -305,16 +304,13 @@ fn families(input: &Input, members: &[(&MemberId, &Member)]) -> Vec<Family> {
     let mut by_wish: Vec<(*const BTreeSet<TopicName>, MemberAt)> =
         (0..).zip(members).map(|(at, (_, member))| (Arc::as_ptr(&member.topics), at)).collect();
     by_wish.sort_unstable();
-    let mut names = Names::default();
-    for topic in input.topics.values() {
-        names.add(&topic.name);
-    }
+    let mut names: Names<_> = input.topics.values().map(|topic| &topic.name).collect();
     let by_wish: Vec<_> = by_wish.chunk_by(|(one, _), (other, _)| one == other).collect();
-    let mut wanted_by: Vec<Vec<usize>> = vec![Vec::new(); names.all().len()];
+    let mut wanted_by: Vec<Vec<usize>> = vec![Vec::new(); names.len()];
     for (wish, alike) in by_wish.iter().enumerate() {
         let topics = &members[alike[0].1 as usize].1.topics;
-        for topic in topics.iter().filter_map(|topic| names.position(topic.as_str())) {
-            wanted_by[topic as usize].push(wish);
+        for topic in topics.iter().filter_map(|topic| names.get_index_of(topic)) {
+            wanted_by[topic].push(wish);
         }
     }
     let mut crowds: BTreeMap<&[usize], (usize, Rc<[MemberAt]>)> = BTreeMap::new();
@@ -325,7 +321,7 @@ fn families(input: &Input, members: &[(&MemberId, &Member)]) -> Vec<Family> {
     let mut of_set: BTreeMap<usize, usize> = BTreeMap::new();
     let mut families: Vec<Family> = Vec::new();
     for (topic_id, topic) in &input.topics {
-        let wishes = &wanted_by[names.add(&topic.name) as usize][..];
+        let wishes = &wanted_by[names.insert_full(&topic.name).0][..];
         let next = crowds.len();
         let (crowd, subscribers) = crowds.entry(wishes).or_insert_with(|| {
             let subscribers = wishes.iter().flat_map(|wish| by_wish[*wish]);

@@ -7,7 +7,7 @@ use std::ops::Index;
 use tenure_model::{MemberId, Partition, PartitionIndex, TopicId};
 
 use crate::Move;
-use crate::names::Names;
+use crate::names::{Names, position};
 
 /// No member.
 pub(crate) const NOBODY: u32 = u32::MAX;
@@ -39,7 +39,7 @@ impl Owners {
     #[must_use]
     pub fn get(&self, partition: &Partition) -> Option<&MemberId> {
         let at = *self.row(partition.topic_id).get(partition.index.get() as usize)?;
-        self.members.all().get(at as usize)
+        self.members.get_index(at as usize)
     }
 
     /// Whether somebody has a partition.
@@ -50,7 +50,7 @@ impl Owners {
 
     /// Gives a partition to a member.
     pub fn insert(&mut self, partition: Partition, member: MemberId) {
-        let member = self.members.add(member);
+        let member = position(self.members.insert_full(member).0);
         let index = partition.index.get() as usize;
         let row = self.rows.entry(partition.topic_id).or_default();
         if row.len() <= index {
@@ -71,7 +71,7 @@ impl Owners {
 
     /// All partitions that have an owner, in order, with it.
     pub fn iter(&self) -> impl Iterator<Item = (Partition, &MemberId)> {
-        let members = self.members.all();
+        let members = &self.members;
         self.rows.iter().flat_map(move |(topic_id, row)| {
             let owned = (0..).zip(row).filter(|(_, owner)| **owner != NOBODY);
             owned.filter_map(|(index, owner)| {
@@ -88,8 +88,8 @@ impl Owners {
     }
 
     /// Members that own or have owned something, by their numbers.
-    pub(crate) fn members(&self) -> &[MemberId] {
-        self.members.all()
+    pub(crate) const fn members(&self) -> &Names<MemberId> {
+        &self.members
     }
 
     /// The owners of a topic's partitions, by index, as numbers. It may be shorter than the topic, or longer.
@@ -99,7 +99,8 @@ impl Owners {
 
     /// The number of a member.
     pub(crate) fn number(&mut self, member: &MemberId) -> u32 {
-        self.members.position(member.as_str()).unwrap_or_else(|| self.members.add(member.clone()))
+        let known = self.members.get_index_of(member);
+        position(known.unwrap_or_else(|| self.members.insert_full(member.clone()).0))
     }
 
     /// Gives partitions of one topic, by their indices, to members, by their numbers, or to [`NOBODY`].
@@ -128,7 +129,7 @@ impl Owners {
 /// The differences between who owns what and a target, sorted by partition.
 #[must_use]
 pub fn moves(current: &Owners, target: &Owners) -> Vec<Move> {
-    let known = |member: &MemberId| current.members.position(member.as_str());
+    let known = |member: &MemberId| current.members.get_index_of(member).map(position);
     let known: Vec<Option<u32>> = target.members().iter().map(known).collect();
     let mut moves = Vec::new();
     for topic_id in current.topics().chain(target.topics()).collect::<BTreeSet<_>>() {
@@ -144,8 +145,8 @@ pub fn moves(current: &Owners, target: &Owners) -> Vec<Move> {
             };
             moves.push(Move {
                 partition: Partition { topic_id, index },
-                from: current.members().get(from as usize).cloned(),
-                to: target.members().get(to as usize).cloned(),
+                from: current.members().get_index(from as usize).cloned(),
+                to: target.members().get_index(to as usize).cloned(),
             });
         }
     }

@@ -40,7 +40,7 @@ const LAYERS: &[Layer] = &[
     Layer { package: "tenure-platform", ours: &[], others: &["rustix"] },
     Layer { package: "tenure-text", ours: &[], others: &["encoding_rs"] },
     Layer { package: "tenure-version", ours: &[], others: &[] },
-    Layer { package: "tenure-planner", ours: &["tenure-model"], others: &["const-fnv1a-hash"] },
+    Layer { package: "tenure-planner", ours: &["tenure-model"], others: &["const-fnv1a-hash", "foldhash", "indexmap"] },
     Layer {
         package: "tenure-proto",
         ours: &["tenure-model"],

@@ -18,11 +18,12 @@ use tenure_sdk::source::{RecordSource as _, find_offset};
 
 use self::export::ExportArgs;
 use self::targets::TargetArgs;
+use crate::client::Cluster;
 use crate::client::home::may_have_rows;
 use crate::client::kafka::kafka_settings;
 use crate::client::operator::OperatorArgs;
 use crate::client::reset::{Reset, Targets, earlier_targets};
-use crate::client::{Cluster, QueryArgs};
+use crate::commands::groups::GroupArgs;
 use crate::error::Failure;
 use crate::input::offset::{Place, offset};
 use crate::input::offset_file;
@@ -37,7 +38,7 @@ use crate::sinks::stored::note_unchecked;
 pub(crate) enum OffsetsCommand {
     /// Show the offset, lag and last reset of each partition.
     #[command(after_help = "Examples:\n  tenure offsets show billing")]
-    Show(ShowArgs),
+    Show(GroupArgs),
     /// Move offsets forward or back, also while the group runs.
     #[command(after_help = "\
 Each owner finishes its current batch and releases the partition. The next owner moves the offset before it \
@@ -74,17 +75,6 @@ Examples:
   tenure offsets export billing > offsets.csv
   tenure offsets export billing --sink-file database.url > offsets.csv")]
     Export(ExportArgs),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ShowArgs {
-    /// Name of the group; `tenure groups` lists them.
-    pub(crate) group: String,
-    /// Refresh every 2 seconds until interrupted.
-    #[arg(long)]
-    pub(crate) watch: bool,
-    #[command(flatten)]
-    pub(crate) query: QueryArgs,
 }
 
 #[derive(Debug, Args)]
@@ -147,7 +137,7 @@ pub(crate) async fn run(command: &OffsetsCommand) -> Result<(), Failure> {
     }
 }
 
-async fn show(args: &ShowArgs) -> Result<(), Failure> {
+async fn show(args: &GroupArgs) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.query);
     let group = cluster.describe(&args.group).await?;
     let rows = group.partitions.iter().map(|info| {

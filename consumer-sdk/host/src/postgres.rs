@@ -247,7 +247,7 @@ impl Driver for Postgres {
         tx.sql(Command::Execute(text.into())).await
     }
 
-    async fn commit_with(&self, _grant: &Grant, mut tx: Tx, text: &str) -> Result<(), SinkError> {
+    async fn commit_with(&self, mut tx: Tx, text: &str) -> Result<(), SinkError> {
         tx.commit(text).await.map_err(SinkError::in_doubt)
     }
 
@@ -255,7 +255,7 @@ impl Driver for Postgres {
         tx.can_chain
     }
 
-    async fn link(&self, _grant: &Grant, mut tx: Tx, link: &Link) -> Result<Tx, SinkError> {
+    async fn chain(&self, mut tx: Tx, link: &Link) -> Result<Tx, SinkError> {
         tx.sql(Command::Chain(link.clone())).await?;
 
         tx.opened_at = Instant::now();

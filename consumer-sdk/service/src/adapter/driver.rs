@@ -11,7 +11,7 @@ use tenure_adapter::{Adapter, OpenTransaction, class_of, of_begin, sqlstate};
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::rows::text;
 use tenure_sdk::sink::{BoxError, Claim, ErrorClass, Share, SinkError};
-use tenure_sink_postgres::statements::{Rows, Statements, Watch};
+use tenure_sink_postgres::statements::{Link, Rows, Statements, Watch};
 use tenure_sink_postgres::{Driver, PostgresSettings, PostgresSink, PostgresUrl};
 
 use super::transaction::Tx;
@@ -178,7 +178,7 @@ impl<A: Adapter> Driver for PoolDriver<A> {
         tx.open.run_script(text).await.map(drop)
     }
 
-    async fn commit_with(&self, _grant: &Grant, tx: Tx<A>, text: &str) -> Result<(), SinkError> {
+    async fn commit_with(&self, tx: Tx<A>, text: &str) -> Result<(), SinkError> {
         tx.open.commit_with(text).await
     }
 
@@ -186,8 +186,8 @@ impl<A: Adapter> Driver for PoolDriver<A> {
         A::HAS_PLAIN_COMMIT
     }
 
-    async fn chain(&self, _grant: &Grant, mut tx: Tx<A>, text: &str) -> Result<Tx<A>, SinkError> {
-        tx.open.chain(text).await?;
+    async fn chain(&self, mut tx: Tx<A>, link: &Link) -> Result<Tx<A>, SinkError> {
+        tx.open.chain(&link.text).await?;
         Ok(tx)
     }
 

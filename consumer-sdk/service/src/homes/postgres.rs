@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{Activity, BoxError, ErrorClass, SinkError};
 use tenure_sink_postgres::queued::{FailedWrite, Pipeline};
-use tenure_sink_postgres::statements::{Rows, Statements, Watch};
+use tenure_sink_postgres::statements::{Link, Rows, Statements, Watch};
 pub use tenure_sink_postgres::{
     Combiner, CombinerSettings, Part, PostgresSettings, PostgresSink, PostgresUrl, tokio_postgres,
 };
@@ -213,16 +213,12 @@ impl Driver for TxDriver {
         tx.pipeline.call(text).await
     }
 
-    async fn commit_with(&self, grant: &Grant, tx: Tx, text: &str) -> Result<(), SinkError> {
-        self.0.commit_with(grant, tx.into_flushed().await?, text).await
+    async fn commit_with(&self, tx: Tx, text: &str) -> Result<(), SinkError> {
+        self.0.commit_with(tx.into_flushed().await?, text).await
     }
 
-    fn can_chain(_tx: &Tx) -> bool {
-        true
-    }
-
-    async fn chain(&self, grant: &Grant, tx: Tx, text: &str) -> Result<Tx, SinkError> {
-        self.0.chain(grant, tx.into_flushed().await?, text).await.map(Tx::new)
+    async fn chain(&self, tx: Tx, link: &Link) -> Result<Tx, SinkError> {
+        self.0.chain(tx.into_flushed().await?, link).await.map(Tx::new)
     }
 
     fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {

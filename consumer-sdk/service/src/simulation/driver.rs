@@ -4,9 +4,10 @@ use std::error::Error;
 use std::sync::Arc;
 
 use tenure_sdk::grant::Grant;
+use tenure_sdk::model::Epoch;
 use tenure_sdk::sink::rows::Rows;
 use tenure_sdk::sink::{ErrorClass, SinkError};
-use tenure_sink_postgres::statements::Statements;
+use tenure_sink_postgres::statements::{Link, Statements};
 use tenure_sink_postgres::{Driver, Meaning, PostgresUrl, refusal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -55,7 +56,7 @@ impl Pool {
         };
 
         let mut tx = Tx { open: self.database.begin(), _connection: connection.unwrap() };
-        let rows = tx.open.run(text).await.map_err(|error| sink_error(error, grant))?;
+        let rows = tx.open.run(text).await.map_err(|error| sink_error(error, grant.epoch))?;
         Ok((tx, rows))
     }
 
@@ -105,19 +106,15 @@ impl Driver for Pool {
         tx.open.run(text).await.map(drop).map_err(SinkError::transient)
     }
 
-    async fn commit_with(&self, _grant: &Grant, mut tx: Tx, text: &str) -> Result<(), SinkError> {
+    async fn commit_with(&self, mut tx: Tx, text: &str) -> Result<(), SinkError> {
         self.lose("lost request")?;
         Self::execute_in(&mut tx, text).await.map_err(SinkError::in_doubt)?;
         tx.open.commit().map_err(|error| SinkError::Unknown(error.into()))?;
         self.lose("lost response")
     }
 
-    fn can_chain(_tx: &Tx) -> bool {
-        true
-    }
-
-    async fn chain(&self, grant: &Grant, mut tx: Tx, text: &str) -> Result<Tx, SinkError> {
-        let (end, begin) = text.split_once("COMMIT; BEGIN READ WRITE; ").unwrap();
+    async fn chain(&self, mut tx: Tx, link: &Link) -> Result<Tx, SinkError> {
+        let (end, begin) = link.text.split_once("COMMIT; BEGIN READ WRITE; ").unwrap();
         self.database.count("link");
 
         self.lose("lost link")?;
@@ -130,7 +127,7 @@ impl Driver for Pool {
         let begun = tx.open.run(begin).await;
         begun
             .inspect_err(|_| self.database.count("refused link"))
-            .map_err(|error| sink_error(error, grant))?;
+            .map_err(|error| sink_error(error, link.position.epoch))?;
 
         self.lose("lost response to a link")?;
         Ok(tx)
@@ -146,7 +143,7 @@ impl Driver for Pool {
     }
 }
 
-fn sink_error(error: SqlError, grant: &Grant) -> SinkError {
-    let refused = refusal(grant.epoch, error.code, "refused", error.detail.as_deref());
+fn sink_error(error: SqlError, epoch: Epoch) -> SinkError {
+    let refused = refusal(epoch, error.code, "refused", error.detail.as_deref());
     refused.unwrap_or_else(|| SinkError::transient(error))
 }

@@ -13,7 +13,7 @@ use tenure_sdk::sink::{
     Purpose, Share, SinkError, StoredLeaderEpoch, Takeover, answer_within, is_timeout,
 };
 use tenure_sink_postgres::statements::{
-    Columns, HONOR_READ_ONLY, INSPECT, Rows, Statements, Watch, fence_row,
+    Columns, HONOR_READ_ONLY, INSPECT, Link, Rows, Statements, Watch, fence_row,
 };
 use tenure_sink_postgres::{Driver, PostgresSettings, PostgresUrl};
 
@@ -271,7 +271,7 @@ impl FenceStore for SqlxSink {
         row: &FenceRow,
         next: NextOffset,
     ) -> Result<(), SinkError> {
-        self.commit_with(grant, transaction, &self.statements.end(grant, row, next)).await
+        self.commit_with(transaction, &self.statements.end(grant, row, next)).await
     }
 }
 
@@ -337,26 +337,16 @@ impl Driver for SqlxSink {
         transaction.open.run_script(text).await.map(drop)
     }
 
-    async fn commit_with(
-        &self,
-        _grant: &Grant,
-        transaction: SqlxTransaction,
-        text: &str,
-    ) -> Result<(), SinkError> {
+    async fn commit_with(&self, transaction: SqlxTransaction, text: &str) -> Result<(), SinkError> {
         transaction.open.commit_with(text).await
-    }
-
-    fn can_chain(_transaction: &SqlxTransaction) -> bool {
-        true
     }
 
     async fn chain(
         &self,
-        _grant: &Grant,
         mut transaction: SqlxTransaction,
-        text: &str,
+        link: &Link,
     ) -> Result<SqlxTransaction, SinkError> {
-        transaction.open.chain(text).await?;
+        transaction.open.chain(&link.text).await?;
         Ok(transaction)
     }
 

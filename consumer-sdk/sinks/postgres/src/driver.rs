@@ -111,7 +111,6 @@ pub trait Driver: Send + Sync + 'static {
     #[doc(hidden)]
     fn commit_with(
         &self,
-        grant: &Grant,
         transaction: Self::Transaction,
         text: &str,
     ) -> impl Future<Output = Result<(), SinkError>> + Send;
@@ -119,30 +118,16 @@ pub trait Driver: Send + Sync + 'static {
     /// Whether the library's own commit would do nothing but send `COMMIT`, so that [`Driver::chain`] can replace it.
     #[doc(hidden)]
     fn can_chain(_transaction: &Self::Transaction) -> bool {
-        false
+        true
     }
 
-    /// Runs `text`, which commits and begins another transaction, and returns that. Any error may follow the commit.
+    /// Runs `link`, which commits and begins another transaction, and returns that. Any error may follow the commit.
     #[doc(hidden)]
     fn chain(
         &self,
-        _grant: &Grant,
-        _transaction: Self::Transaction,
-        _text: &str,
-    ) -> impl Future<Output = Result<Self::Transaction, SinkError>> + Send {
-        async { Err(SinkError::Misconfigured("this driver cannot chain transactions".into())) }
-    }
-
-    /// As [`Driver::chain`], for a library that prepares the statements.
-    #[doc(hidden)]
-    fn link(
-        &self,
-        grant: &Grant,
         transaction: Self::Transaction,
         link: &Link,
-    ) -> impl Future<Output = Result<Self::Transaction, SinkError>> + Send {
-        self.chain(grant, transaction, &link.text)
-    }
+    ) -> impl Future<Output = Result<Self::Transaction, SinkError>> + Send;
 
     /// Classifies one link of a handler's error chain, if it comes from this library.
     #[doc(hidden)]

@@ -16,7 +16,9 @@ use tokio_postgres::types::ToSql;
 use crate::driver::Driver;
 use crate::error::{class_of, no_connection, of_call};
 use crate::settings::PostgresSettings;
-use crate::statements::{Columns, HONOR_READ_ONLY, Rows, STANDBY, Statements, Watch, fence_row};
+use crate::statements::{
+    Columns, HONOR_READ_ONLY, Link, Rows, STANDBY, Statements, Watch, fence_row,
+};
 use crate::transaction::{Boxed, PgTransaction};
 use crate::url::PostgresUrl;
 use crate::{pool, sql};
@@ -267,7 +269,7 @@ impl FenceStore for PostgresSink {
         row: &FenceRow,
         next: NextOffset,
     ) -> Result<(), SinkError> {
-        self.commit_with(grant, transaction, &self.statements.end(grant, row, next)).await
+        self.commit_with(transaction, &self.statements.end(grant, row, next)).await
     }
 
     /// A write in one round trip holds no lock while in transit, so it is fenced by raising the row's sequence.
@@ -319,12 +321,7 @@ impl Driver for PostgresSink {
         transaction.call(text).await.map(drop)
     }
 
-    async fn commit_with(
-        &self,
-        _grant: &Grant,
-        transaction: PgTransaction,
-        text: &str,
-    ) -> Result<(), SinkError> {
+    async fn commit_with(&self, transaction: PgTransaction, text: &str) -> Result<(), SinkError> {
         if self.statements.is_pooled() {
             transaction.forget_statements();
         }
@@ -332,21 +329,16 @@ impl Driver for PostgresSink {
         transaction.commit_after(text).await.map(drop).map_err(SinkError::in_doubt)
     }
 
-    fn can_chain(_transaction: &PgTransaction) -> bool {
-        true
-    }
-
     async fn chain(
         &self,
-        _grant: &Grant,
         mut transaction: PgTransaction,
-        text: &str,
+        link: &Link,
     ) -> Result<PgTransaction, SinkError> {
         if self.statements.is_pooled() {
             transaction.forget_statements();
         }
 
-        transaction.call(text).await?;
+        transaction.call(&link.text).await?;
         transaction.restart();
         Ok(transaction)
     }

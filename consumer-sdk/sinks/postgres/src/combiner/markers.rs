@@ -145,7 +145,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
 
         let scoping = begun.frame.scoping;
         let exposure = Exposure::of(D::watch(&begun.transaction));
-        let committed = self.commit(grant, begun, part.has_callbacks()).await;
+        let committed = self.commit(begun, part.has_callbacks()).await;
 
         exposure.report(&committed, &[part]);
         committed.map_err(|error| self.after_failed_commit(error, scoping))

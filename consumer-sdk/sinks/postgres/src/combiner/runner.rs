@@ -89,7 +89,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         let scoping = begun.frame.scoping;
         let has_callbacks = parts.iter().any(|part| part.has_callbacks());
         let exposure = Exposure::of(D::watch(&begun.transaction));
-        let committed = self.commit(grant, begun, has_callbacks).await;
+        let committed = self.commit(begun, has_callbacks).await;
 
         exposure.report(&committed, parts);
         committed.map_err(|error| self.after_failed_commit(error, scoping))
@@ -148,7 +148,6 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
     /// Its error goes to [`Runner::after_failed_commit`].
     pub(super) async fn commit(
         &self,
-        grant: &Grant,
         begun: Begun<D::Transaction>,
         has_callbacks: bool,
     ) -> Result<(), SinkError> {
@@ -158,7 +157,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
             end = format!("{end}; {MAKE_DURABLE}");
         }
 
-        let commit = self.driver.commit_with(grant, begun.transaction, &end);
+        let commit = self.driver.commit_with(begun.transaction, &end);
         self.driver.statements().reconnect().commit_unless_silent(commit).await
     }
 

@@ -56,7 +56,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
         let exposure = Exposure::of(D::watch(&begun.transaction));
         let committed = match (part.following)(&part.data).filter(|_| may_link) {
             Some(next) => self.link(begun, to, next, timeouts, ticket).await,
-            None => self.commit(grant, begun, has_callbacks).await,
+            None => self.commit(begun, has_callbacks).await,
         };
 
         exposure.report(&committed, &[part]);
@@ -82,7 +82,7 @@ impl<D: Driver, T: Send + Sync + 'static> Runner<D, T> {
 
         let is_protected = Exposure::of(D::watch(&begun.transaction)).is_protected;
         let link = Link::new(&begun.frame, &frame, to, is_protected);
-        let chain = driver.link(from.grant, begun.transaction, &link);
+        let chain = driver.chain(begun.transaction, &link);
         let error = match driver.statements().reconnect().commit_unless_silent(chain).await {
             Ok(transaction) => {
                 let linked = Linked { begun: Begun { transaction, frame }, sequence, next };

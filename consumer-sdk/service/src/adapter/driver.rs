@@ -143,12 +143,10 @@ impl<A: Adapter> Driver for PoolDriver<A> {
         tx.open.claim = claim;
     }
 
-    fn application_pool_size(&self) -> Option<u16> {
-        Some(self.pool.size().try_into().unwrap_or(u16::MAX))
-    }
-
-    fn limit_connections(&mut self, share: u16) {
+    fn limit_connections(&mut self, of_size: impl FnOnce(u16) -> u16) -> Option<u16> {
+        let share = of_size(self.pool.size().try_into().unwrap_or(u16::MAX));
         self.share = Share::without_queries(share.into(), self.pool.size());
+        Some(share)
     }
 
     fn is_exhausted(&self) -> bool {

@@ -59,11 +59,8 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
     }
 
     fn open(mut driver: D, settings: &Settings) -> Result<Self, SinkError> {
-        let mut connections_max = settings.connections_max;
-        if let Some(size) = driver.application_pool_size() {
-            connections_max = settings.share_of_pool(size);
-            driver.limit_connections(connections_max);
-        }
+        let share = driver.limit_connections(|size| settings.share_of_pool(size));
+        let connections_max = share.unwrap_or(settings.connections_max);
         driver.statements().declare_marker_reader();
 
         let mut limits = CombinerSettings::default();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::model::Epoch;
 use tenure_sdk::sink::rows::Rows;
-use tenure_sdk::sink::{ErrorClass, SinkError};
+use tenure_sdk::sink::{ErrorClass, Share, SinkError};
 use tenure_sink_postgres::statements::{Link, Statements};
 use tenure_sink_postgres::{Driver, Meaning, PostgresUrl, refusal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -76,11 +76,11 @@ impl Driver for Pool {
         &self.statements
     }
 
-    fn connections_max(&self) -> usize {
+    fn share(&self) -> Arc<Share> {
         if Protection::Isolation.is_removed() {
-            1000
+            Share::alone(1000)
         } else {
-            self.statements.settings().connections_max
+            Share::alone(self.statements.settings().connections_max)
         }
     }
 

@@ -286,25 +286,19 @@ impl Driver for SqlxSink {
         &self.statements
     }
 
-    fn connections_max(&self) -> usize {
-        self.pool.options().get_max_connections() as usize
-    }
-
     fn share(&self) -> Arc<Share> {
-        self.share.clone().unwrap_or_else(|| Share::alone(self.connections_max()))
+        self.share.clone().unwrap_or_else(|| Share::alone(Adapter::size(&self.pool)))
     }
 
     fn keep_claim(transaction: &mut SqlxTransaction, claim: Option<Arc<Claim>>) {
         transaction.open.claim = claim;
     }
 
-    fn application_pool_size(&self) -> Option<u16> {
-        let size = self.pool.options().get_max_connections();
-        self.origin.is_none().then(|| size.try_into().unwrap_or(u16::MAX))
-    }
-
-    fn limit_connections(&mut self, share: u16) {
+    fn limit_connections(&mut self, of_size: impl FnOnce(u16) -> u16) -> Option<u16> {
+        let size = Adapter::size(&self.pool).try_into().unwrap_or(u16::MAX);
+        let share = self.origin.is_none().then(|| of_size(size))?;
         self.share = Some(Share::alone(share.into()));
+        Some(share)
     }
 
     fn is_exhausted(&self) -> bool {

@@ -34,31 +34,22 @@ pub trait Driver: Send + Sync + 'static {
     #[doc(hidden)]
     fn statements(&self) -> &Statements;
 
-    /// The size of the pool.
-    #[doc(hidden)]
-    fn connections_max(&self) -> usize {
-        self.statements().settings().connections_max
-    }
-
     /// The budget that admits the transactions of handlers. A combiner requests it once.
     #[doc(hidden)]
     fn share(&self) -> Arc<Share> {
-        Share::alone(self.connections_max())
+        Share::alone(self.statements().settings().connections_max)
     }
 
     /// Keeps the transaction's claim on that budget during a rollback that outlasts its drop.
     #[doc(hidden)]
     fn keep_claim(_transaction: &mut Self::Transaction, _claim: Option<Arc<Claim>>) {}
 
-    /// The size of the pool, if it is the application's and the driver does not limit its use yet.
+    /// If the pool is the application's and the driver does not limit its use yet, limits the driver to the share that
+    /// `of_size` returns for the size of the pool. Returns that share.
     #[doc(hidden)]
-    fn application_pool_size(&self) -> Option<u16> {
+    fn limit_connections(&mut self, _of_size: impl FnOnce(u16) -> u16) -> Option<u16> {
         None
     }
-
-    /// Limits the driver to `share` connections of the application's pool.
-    #[doc(hidden)]
-    fn limit_connections(&mut self, _share: u16) {}
 
     /// Whether other code has taken all connections of the user's pool.
     #[doc(hidden)]

@@ -113,10 +113,6 @@ impl Home for Sqlite {
 
     const DIALECT: Option<Dialect> = Some(Dialect::Sqlite);
 
-    fn connect(_settings: &Settings) -> Pending<'_, Self> {
-        unreachable!("a plan always sets the sink")
-    }
-
     fn open(sink: Self, _settings: &Settings) -> Result<Self, SinkError> {
         Ok(sink)
     }

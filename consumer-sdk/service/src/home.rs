@@ -107,6 +107,14 @@ pub trait Transaction: Send + Sized + 'static {
     #[doc(hidden)]
     type Home: Home<Tx = Self, Pool: From<Self::Sink>>;
 
+    /// Connects to `DATABASE_URL`, for a service without a sink. A language binding always has one.
+    #[doc(hidden)]
+    fn connect(_settings: &Settings) -> Pending<'_, Self::Sink> {
+        Box::pin(async {
+            Err(SinkError::Misconfigured("this driver cannot connect to a URL".into()))
+        })
+    }
+
     /// Whether a sink also connects to `DATABASE_URL`, and checks that this is its own database.
     #[doc(hidden)]
     const SINK_NEEDS_URL: bool = false;
@@ -165,9 +173,6 @@ pub trait Home: Send + Sync + Sized + 'static {
 
     /// What it can do.
     const ABILITIES: Abilities = Abilities::of(Self::DIALECT);
-
-    /// Connects to `DATABASE_URL`.
-    fn connect(settings: &Settings) -> Pending<'_, Self::Pool>;
 
     /// Creates the home.
     fn open(pool: Self::Pool, settings: &Settings) -> Result<Self, SinkError>;

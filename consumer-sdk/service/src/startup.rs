@@ -160,8 +160,8 @@ pub(crate) async fn connect_home<X: Transaction>(
     sink: Option<X::Sink>,
     settings: &Settings,
 ) -> Result<X::Home> {
-    let connect = || async { Ok(X::Home::connect(settings).await?) };
-    let pool = match sink {
+    let connect = || async { Ok(X::connect(settings).await?.into()) };
+    let pool: <X::Home as Home>::Pool = match sink {
         Some(sink) => sink.into(),
         None => retry("the database", settings, connect).await?,
     };

@@ -12,11 +12,11 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::rows::text;
 use tenure_sdk::sink::{BoxError, Claim, ErrorClass, Share, SinkError};
 use tenure_sink_postgres::statements::{Link, Rows, Statements, Watch};
-use tenure_sink_postgres::{Driver, PostgresSettings, PostgresSink, PostgresUrl};
+use tenure_sink_postgres::{Driver, PostgresSettings, PostgresSink};
 
 use super::transaction::Tx;
 use crate::home::{Pending, Transaction, placeholder};
-use crate::homes::combined::{Combined, postgres_settings};
+use crate::homes::combined::{Combined, postgres_settings, postgres_url};
 use crate::settings::Settings;
 
 /// One registration can wait for a paused owner while other statements continue.
@@ -108,28 +108,22 @@ impl<A: Adapter> PoolDriver<A> {
 }
 
 async fn connect_own(settings: &Settings) -> Result<PostgresSink, SinkError> {
-    let url = settings.require_database("postgres://USER@HOST/DATABASE")?;
     // libpq's defaults would select some other database.
-    if url.is_empty() {
+    if settings.database_url.as_deref() == Some("") {
         return Err(SinkError::Misconfigured(
             "an adapter also needs the URL of its pool's database".into(),
         ));
     }
 
-    let url = url.parse::<PostgresUrl>()?.with_login(settings.database_login.clone());
     let of_sink =
         PostgresSettings { connections_max: OWN_CONNECTIONS, ..postgres_settings(settings) };
-    let own = PostgresSink::connect_to(url, of_sink).await?;
+    let own = PostgresSink::connect_to(postgres_url(settings)?, of_sink).await?;
     own.statements().borrow_sessions();
     Ok(own)
 }
 
 impl<A: Adapter> Driver for PoolDriver<A> {
     type Transaction = Tx<A>;
-
-    async fn connect_to(_url: PostgresUrl, _settings: PostgresSettings) -> Result<Self, SinkError> {
-        Err(SinkError::Misconfigured(NO_POOL.into()))
-    }
 
     fn statements(&self) -> &Statements {
         self.own().statements()
@@ -203,6 +197,12 @@ impl<A: Adapter> Transaction for Tx<A> {
     type Home = Combined<PoolDriver<A>>;
 
     const SINK_NEEDS_URL: bool = true;
+
+    fn connect(settings: &Settings) -> Pending<'_, A> {
+        Box::pin(async {
+            postgres_url(settings).and(Err(SinkError::Misconfigured(NO_POOL.into())))
+        })
+    }
 
     fn connect_sink<'a>(driver: &'a PoolDriver<A>, settings: &'a Settings) -> Pending<'a, ()> {
         Box::pin(driver.connect(settings))

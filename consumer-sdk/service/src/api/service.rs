@@ -246,7 +246,7 @@ impl<X: Transaction> Plan<X> {
         let needs_check = self.is_bound_to_url && self.sink.is_some() && !X::SINK_NEEDS_URL;
         let home = startup::connect_home::<X>(self.sink, &self.settings).await?;
         if needs_check {
-            Box::pin(check_sink(&home, &self.settings)).await?;
+            Box::pin(check_sink::<X>(&home, &self.settings)).await?;
         }
 
         let home = startup::prepare_home(home, &self.schema, &outbox, &self.settings).await?;

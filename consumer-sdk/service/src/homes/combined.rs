@@ -43,20 +43,19 @@ pub fn postgres_settings(settings: &Settings) -> PostgresSettings {
     }
 }
 
+/// `DATABASE_URL`, with the service's login.
+#[allow(dead_code, reason = "a build may have no PostgreSQL driver")]
+pub(crate) fn postgres_url(settings: &Settings) -> Result<PostgresUrl, SinkError> {
+    let url = settings.require_database("postgres://USER@HOST/DATABASE")?;
+    Ok(url.parse::<PostgresUrl>()?.with_login(settings.database_login.clone()))
+}
+
 impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
     type Tx = X;
     type Pool = D;
     type Sink = Self;
 
     const DIALECT: Option<Dialect> = Some(Dialect::Postgres);
-
-    fn connect(settings: &Settings) -> Pending<'_, D> {
-        Box::pin(async {
-            let url = settings.require_database("postgres://USER@HOST/DATABASE")?;
-            let url = url.parse::<PostgresUrl>()?.with_login(settings.database_login.clone());
-            D::connect_to(url, postgres_settings(settings)).await
-        })
-    }
 
     fn open(mut driver: D, settings: &Settings) -> Result<Self, SinkError> {
         let share = driver.limit_connections(|size| settings.share_of_pool(size));

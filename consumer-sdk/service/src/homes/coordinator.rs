@@ -38,6 +38,10 @@ impl Transaction for NoTx {
     type Sink = ();
     type Home = Self;
 
+    fn connect(_settings: &Settings) -> Pending<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
     fn run(&self) -> Option<&Arc<Run>> {
         self.0.as_ref()
     }
@@ -49,10 +53,6 @@ impl Home for NoTx {
     type Sink = CoordinatorOffsets;
 
     const DIALECT: Option<Dialect> = None;
-
-    fn connect(_settings: &Settings) -> Pending<'_, ()> {
-        Box::pin(async { Ok(()) })
-    }
 
     fn open((): (), _settings: &Settings) -> Result<Self, SinkError> {
         Ok(Self(None))

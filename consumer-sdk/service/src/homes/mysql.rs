@@ -40,6 +40,19 @@ impl Transaction for Tx {
     type Sink = MysqlSink;
     type Home = MysqlSink;
 
+    fn connect(settings: &Settings) -> Pending<'_, MysqlSink> {
+        let of_sink = MysqlSettings {
+            connections_max: settings.connections_max.into(),
+            idle_in_transaction_timeout: settings.idle_in_transaction_timeout,
+            ..MysqlSettings::default()
+        };
+        Box::pin(async {
+            let url = settings.require_database("mysql://USER@HOST/DATABASE")?;
+            MysqlSink::connect_as(connect_options(url)?, settings.database_login.clone(), of_sink)
+                .await
+        })
+    }
+
     fn activity(&self) -> Option<Arc<dyn Activity>> {
         Some(Self::activity(self))
     }
@@ -55,19 +68,6 @@ impl Home for MysqlSink {
     type Sink = Self;
 
     const DIALECT: Option<Dialect> = Some(Dialect::Mysql);
-
-    fn connect(settings: &Settings) -> Pending<'_, MysqlSink> {
-        let of_sink = MysqlSettings {
-            connections_max: settings.connections_max.into(),
-            idle_in_transaction_timeout: settings.idle_in_transaction_timeout,
-            ..MysqlSettings::default()
-        };
-        Box::pin(async {
-            let url = settings.require_database("mysql://USER@HOST/DATABASE")?;
-            MysqlSink::connect_as(connect_options(url)?, settings.database_login.clone(), of_sink)
-                .await
-        })
-    }
 
     fn open(sink: Self, settings: &Settings) -> Result<Self, SinkError> {
         let deadline = settings.deadline();

@@ -16,13 +16,14 @@ use tenure_sink_postgres::{Driver, PgTransaction};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
-use super::combined::Combined;
-use crate::home::Transaction;
+use super::combined::{Combined, postgres_settings, postgres_url};
+use crate::home::{Pending, Transaction};
 use crate::outbox::Outbox;
 use crate::outbox::buffer::Buffer;
 use crate::outbox::publish::{PUBLISH, Publish, header_arrays};
 use crate::outbox::record::OutputRecord;
 use crate::route::rejection::reject;
+use crate::settings::Settings;
 
 /// A fenced transaction. Statements are prepared once per connection.
 pub struct Tx {
@@ -150,6 +151,12 @@ impl Transaction for Tx {
     type Sink = PostgresSink;
     type Home = Combined<TxDriver>;
 
+    fn connect(settings: &Settings) -> Pending<'_, PostgresSink> {
+        Box::pin(async {
+            PostgresSink::connect_to(postgres_url(settings)?, postgres_settings(settings)).await
+        })
+    }
+
     fn has_queued(&self) -> bool {
         self.has_queued
     }
@@ -188,10 +195,6 @@ impl From<PostgresSink> for TxDriver {
 
 impl Driver for TxDriver {
     type Transaction = Tx;
-
-    async fn connect_to(url: PostgresUrl, settings: PostgresSettings) -> Result<Self, SinkError> {
-        PostgresSink::connect_to(url, settings).await.map(Self)
-    }
 
     fn statements(&self) -> &Statements {
         self.0.statements()

@@ -6,15 +6,22 @@ use futures::future::BoxFuture;
 use tenure_sdk::sink::{Activity, SinkError};
 pub use tenure_sink_postgres_sqlx::{PostgresSettings, SqlxSink, SqlxTransaction as Tx, sqlx};
 
-use super::combined::Combined;
-use crate::home::Transaction;
+use super::combined::{Combined, postgres_settings, postgres_url};
+use crate::home::{Pending, Transaction};
 use crate::outbox::Outbox;
 use crate::outbox::publish::{PUBLISH, Publish, header_arrays};
 use crate::outbox::record::OutputRecord;
+use crate::settings::Settings;
 
 impl Transaction for Tx {
     type Sink = SqlxSink;
     type Home = Combined<SqlxSink>;
+
+    fn connect(settings: &Settings) -> Pending<'_, SqlxSink> {
+        Box::pin(async {
+            SqlxSink::connect_to(postgres_url(settings)?, postgres_settings(settings)).await
+        })
+    }
 
     fn activity(&self) -> Option<Arc<dyn Activity>> {
         Some(Self::activity(self))

@@ -20,6 +20,12 @@ use crate::settings::Settings;
 impl Transaction for Tx {
     type Sink = SqliteSink;
     type Home = SqliteSink;
+
+    fn connect(settings: &Settings) -> Pending<'_, SqliteSink> {
+        Box::pin(async {
+            SqliteSink::open(settings.sqlite_path()?, SqliteSettings::default()).await
+        })
+    }
 }
 
 impl Home for SqliteSink {
@@ -28,12 +34,6 @@ impl Home for SqliteSink {
     type Sink = Self;
 
     const DIALECT: Option<Dialect> = Some(Dialect::Sqlite);
-
-    fn connect(settings: &Settings) -> Pending<'_, SqliteSink> {
-        Box::pin(async {
-            SqliteSink::open(settings.sqlite_path()?, SqliteSettings::default()).await
-        })
-    }
 
     fn open(sink: Self, _settings: &Settings) -> Result<Self, SinkError> {
         Ok(sink)

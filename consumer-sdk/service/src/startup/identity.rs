@@ -4,7 +4,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use tenure_sdk::sink::SinkError;
 use tenure_sdk::sink::rows::Columns;
 
-use crate::home::Home;
+use crate::home::{Home, Transaction};
 use crate::route::rejection::describe;
 use crate::settings::Settings;
 
@@ -14,10 +14,10 @@ const REMEDY: &str =
 /// Fails unless `sink` leads to the database of the settings' URL.
 ///
 /// Connecting to the URL instead would not suffice: the state of the handlers usually holds the sink's pool too.
-pub(crate) async fn check_sink<H: Home>(sink: &H, settings: &Settings) -> Result<()> {
+pub(crate) async fn check_sink<X: Transaction>(sink: &X::Home, settings: &Settings) -> Result<()> {
     let found =
         identity(sink).await.context("cannot identify the database of the service's sink")?;
-    let named = identity_of_url::<H>(settings).await.map_err(|error| {
+    let named = identity_of_url::<X>(settings).await.map_err(|error| {
         anyhow!("cannot use the drill's URL: {}; correct it, and {REMEDY}", describe(&error))
     })?;
 
@@ -29,8 +29,8 @@ pub(crate) async fn check_sink<H: Home>(sink: &H, settings: &Settings) -> Result
     Ok(())
 }
 
-async fn identity_of_url<H: Home>(settings: &Settings) -> Result<Columns, SinkError> {
-    let home = H::open(H::connect(settings).await?, settings)?;
+async fn identity_of_url<X: Transaction>(settings: &Settings) -> Result<Columns, SinkError> {
+    let home = X::Home::open(X::connect(settings).await?.into(), settings)?;
     identity(&home).await
 }
 

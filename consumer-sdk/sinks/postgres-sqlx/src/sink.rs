@@ -278,10 +278,6 @@ impl FenceStore for SqlxSink {
 impl Driver for SqlxSink {
     type Transaction = SqlxTransaction;
 
-    async fn connect_to(url: PostgresUrl, settings: PostgresSettings) -> Result<Self, SinkError> {
-        Self::connect_to(url, settings).await
-    }
-
     fn statements(&self) -> &Statements {
         &self.statements
     }

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{Claim, ErrorClass, Share, SinkError};
 
-use crate::settings::PostgresSettings;
 use crate::statements::{Link, Rows, Statements, Watch};
-use crate::url::PostgresUrl;
 
 /// A client library that a [`Combiner`](crate::Combiner) runs on. Implemented by Tenure's sinks and language bindings.
 ///
@@ -18,18 +16,6 @@ use crate::url::PostgresUrl;
 pub trait Driver: Send + Sync + 'static {
     /// An open transaction, which rolls back when dropped.
     type Transaction: Send + 'static;
-
-    /// Creates a pool. A language binding has its own.
-    #[doc(hidden)]
-    fn connect_to(
-        _url: PostgresUrl,
-        _settings: PostgresSettings,
-    ) -> impl Future<Output = Result<Self, SinkError>> + Send
-    where
-        Self: Sized,
-    {
-        async { Err(SinkError::Misconfigured("this driver cannot connect to a URL".into())) }
-    }
 
     #[doc(hidden)]
     fn statements(&self) -> &Statements;

@@ -287,10 +287,6 @@ impl FenceStore for PostgresSink {
 impl Driver for PostgresSink {
     type Transaction = PgTransaction;
 
-    async fn connect_to(url: PostgresUrl, settings: PostgresSettings) -> Result<Self, SinkError> {
-        Self::connect_to(url, settings).await
-    }
-
     fn statements(&self) -> &Statements {
         &self.statements
     }

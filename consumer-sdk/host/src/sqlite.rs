@@ -134,10 +134,6 @@ impl Home for Sqlite {
         Some(self)
     }
 
-    fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
-        self.classify(error)
-    }
-
     fn install_fence<'a>(&'a self, _grant: &'a Grant) -> Pending<'a, ()> {
         Box::pin(async { self.execute(&[sql::MIGRATE, sql::MIGRATE_LEADER_EPOCH].join(";")).await })
     }

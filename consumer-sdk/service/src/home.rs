@@ -22,7 +22,7 @@ use tenure_sdk::sink::{
 };
 use tenure_sink_postgres::Ticket;
 pub(crate) use tenure_sink_postgres::statements::Holder;
-use tenure_sink_postgres::statements::Watch;
+use tenure_sink_postgres::statements::{Statements, Watch};
 use tenure_stored::{Change, Tables};
 
 pub(crate) use self::inspection::{Ending, report_unfenced};
@@ -106,6 +106,10 @@ pub trait Transaction: Send + Sized + 'static {
 
     #[doc(hidden)]
     type Home: Home<Tx = Self, Pool: From<Self::Sink>>;
+
+    /// Whether the PostgreSQL library may roll back a handler's transaction when a nested `begin` fails.
+    #[doc(hidden)]
+    const HAS_UNSAFE_NESTING: bool = false;
 
     /// Connects to `DATABASE_URL`, for a service without a sink. A language binding always has one.
     #[doc(hidden)]
@@ -218,8 +222,8 @@ pub trait Home: Send + Sync + Sized + 'static {
         no_parallel_keys()
     }
 
-    /// A query that returns a row if parallel keys can run, and the script that installs what they need, if anything.
-    fn keys_sql(&self) -> Option<(String, String)> {
+    /// The statements of a PostgreSQL database.
+    fn postgres(&self) -> Option<&Statements> {
         None
     }
 
@@ -239,11 +243,6 @@ pub trait Home: Send + Sync + Sized + 'static {
 
     /// The home as a sink, at which other resources than partitions can be claimed. `None` without a database.
     fn as_sink(&self) -> Option<&Self::Sink> {
-        None
-    }
-
-    /// The class of one link of an error chain, if it comes from the driver.
-    fn class_of(&self, _error: &(dyn Error + 'static)) -> Option<ErrorClass> {
         None
     }
 
@@ -276,11 +275,6 @@ pub trait Home: Send + Sync + Sized + 'static {
     /// Cancels the statement that a handler has abandoned, if the server still runs one.
     fn cancel_abandoned<'a>(&'a self, _holder: Holder<'a>) -> Pending<'a, ()> {
         Box::pin(std::future::ready(Ok(())))
-    }
-
-    /// Whether writes can commit without the fence after a nested `begin` has failed.
-    fn has_unprotected_nesting(&self) -> bool {
-        false
     }
 
     /// The size of the pool, if the service must keep its transactions from exhausting it.
@@ -393,7 +387,7 @@ impl Error for StatementTimeout {}
 
 impl<H: Home> Classify for H {
     fn classify_link(&self, link: &(dyn Error + 'static)) -> Option<ErrorClass> {
-        self.class_of(link)
+        FencedSink::classify(self.as_sink()?, link)
     }
 }
 

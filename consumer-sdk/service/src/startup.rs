@@ -151,7 +151,7 @@ pub(crate) async fn open_home<X: Transaction>(
 ) -> Result<X::Home> {
     let home = connect_home::<X>(sink, settings).await?;
     let home = prepare_home(home, schema, outbox, settings).await?;
-    advice::warn(&home, settings).await;
+    advice::warn::<X>(&home, settings).await;
     Ok(home)
 }
 

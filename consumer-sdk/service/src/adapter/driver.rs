@@ -147,10 +147,6 @@ impl<A: Adapter> Driver for PoolDriver<A> {
         self.pool.is_exhausted()
     }
 
-    fn has_unsafe_nesting(&self) -> bool {
-        !A::HAS_SAFE_NESTING
-    }
-
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
         // Two queries on silent connections would delay the recovery until their own timeout.
         self.statements().reconnect().unless_silent(Box::pin(self.own().run(grant, text))).await
@@ -196,6 +192,7 @@ impl<A: Adapter> Transaction for Tx<A> {
     type Sink = A;
     type Home = Combined<PoolDriver<A>>;
 
+    const HAS_UNSAFE_NESTING: bool = !A::HAS_SAFE_NESTING;
     const SINK_NEEDS_URL: bool = true;
 
     fn connect(settings: &Settings) -> Pending<'_, A> {

@@ -4,7 +4,6 @@ mod ending;
 mod session;
 mod set_up;
 
-use std::error::Error;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -14,8 +13,8 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::model::{NextOffset, TopicName};
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::rows::Rows;
-use tenure_sdk::sink::{ErrorClass, FenceStore, FenceWriter, Reconnect, SinkError};
-use tenure_sink_postgres::statements::Watch;
+use tenure_sdk::sink::{FenceStore, FenceWriter, Reconnect, SinkError};
+use tenure_sink_postgres::statements::{Statements, Watch};
 use tenure_sink_postgres::{
     Combiner, CombinerSettings, Driver, Part, PostgresSettings, PostgresUrl, Ticket, sql,
 };
@@ -115,9 +114,8 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         Box::pin(Self::checkpoint(self, writer, grant, checkpoint))
     }
 
-    fn keys_sql(&self) -> Option<(String, String)> {
-        let statements = self.driver().statements();
-        Some((statements.select_keys_installed(), statements.install_keys()))
+    fn postgres(&self) -> Option<&Statements> {
+        Some(self.driver().statements())
     }
 
     fn calls_max(&self) -> usize {
@@ -134,10 +132,6 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
 
     fn as_sink(&self) -> Option<&Self> {
         Some(self)
-    }
-
-    fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
-        self.driver().class_of(error)
     }
 
     fn install_fence<'a>(&'a self, grant: &'a Grant) -> Pending<'a, ()> {
@@ -167,10 +161,6 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
         Box::pin(async move {
             self.query(&self.driver().statements().cancel_abandoned(holder)).await.map(drop)
         })
-    }
-
-    fn has_unprotected_nesting(&self) -> bool {
-        self.driver().has_unsafe_nesting() && !self.driver().statements().is_direct()
     }
 
     fn is_exhausted(&self) -> bool {

@@ -1,6 +1,5 @@
 //! MySQL and MariaDB through sqlx.
 
-use std::error::Error;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -11,9 +10,7 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::rows::{Columns, Rows};
-use tenure_sdk::sink::{
-    Activity, CallLimits, ErrorClass, FenceStore, FenceWriter, Reconnect, SinkError,
-};
+use tenure_sdk::sink::{Activity, CallLimits, FenceStore, FenceWriter, Reconnect, SinkError};
 pub use tenure_sink_mysql::{MysqlSettings, MysqlSink, MysqlTransaction as Tx, sqlx};
 use tenure_sink_mysql::{classify, connect_options, sql};
 
@@ -89,10 +86,6 @@ impl Home for MysqlSink {
 
     fn as_sink(&self) -> Option<&Self> {
         Some(self)
-    }
-
-    fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
-        self.classify(error)
     }
 
     fn install_fence<'a>(&'a self, grant: &'a Grant) -> Pending<'a, ()> {

@@ -17,6 +17,8 @@ impl Transaction for Tx {
     type Sink = SqlxSink;
     type Home = Combined<SqlxSink>;
 
+    const HAS_UNSAFE_NESTING: bool = true;
+
     fn connect(settings: &Settings) -> Pending<'_, SqlxSink> {
         Box::pin(async {
             SqlxSink::connect_to(postgres_url(settings)?, postgres_settings(settings)).await

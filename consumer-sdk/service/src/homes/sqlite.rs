@@ -1,7 +1,5 @@
 //! SQLite through rusqlite.
 
-use std::error::Error;
-
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Row};
 use tenure_sdk::ConsumerBuilder;
@@ -9,7 +7,7 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::model::NextOffset;
 use tenure_sdk::offsets::CoordinatorOffsets;
 use tenure_sdk::sink::rows::{Columns, Rows};
-use tenure_sdk::sink::{ErrorClass, FenceStore, FenceWriter, SinkError};
+use tenure_sdk::sink::{FenceWriter, SinkError};
 pub use tenure_sink_sqlite::{SqliteSettings, SqliteSink, SqliteTransaction as Tx, rusqlite};
 
 use crate::dialect::Dialect;
@@ -58,10 +56,6 @@ impl Home for SqliteSink {
 
     fn fence_table(&self) -> String {
         self.settings().table.clone()
-    }
-
-    fn class_of(&self, error: &(dyn Error + 'static)) -> Option<ErrorClass> {
-        self.classify(error)
     }
 
     fn install_fence<'a>(&'a self, _grant: &'a Grant) -> Pending<'a, ()> {

@@ -7,8 +7,7 @@ use tenure_sdk::sink::rows::text;
 use tenure_sink_postgres::PostgresSettings;
 use tenure_sink_postgres::statements::UNPROTECTED_NESTING;
 
-use crate::dialect::Dialect;
-use crate::home::Home;
+use crate::home::{Home, Transaction};
 use crate::settings::Settings;
 
 const IDLE_TIMEOUT: &str = "idle_in_transaction_session_timeout";
@@ -28,10 +27,8 @@ const SELECT_OWNED: &str = "SELECT 1 FROM pg_class WHERE starts_with(relname, 't
 /// Returns a row unless a table on the `search_path` has the table guard.
 const SELECT_UNGUARDED: &str = "SELECT 1 WHERE NOT EXISTS (SELECT FROM pg_trigger WHERE tgname = 'tenure_guard' AND pg_table_is_visible(tgrelid))";
 
-pub(super) async fn warn<H: Home>(database: &H, settings: &Settings) {
-    if H::DIALECT != Some(Dialect::Postgres) {
-        return;
-    }
+pub(super) async fn warn<X: Transaction>(database: &X::Home, settings: &Settings) {
+    let Some(statements) = database.postgres() else { return };
 
     for row in database.query(SELECT_TIMEOUTS).await.unwrap_or_default() {
         if let Some(name) = text(&row, 0)
@@ -43,7 +40,8 @@ pub(super) async fn warn<H: Home>(database: &H, settings: &Settings) {
         }
     }
 
-    if database.has_unprotected_nesting()
+    if X::HAS_UNSAFE_NESTING
+        && !statements.is_direct()
         && database.query(SELECT_UNGUARDED).await.is_ok_and(|rows| !rows.is_empty())
     {
         tracing::warn!("{UNPROTECTED_NESTING}");

@@ -2,16 +2,14 @@
 
 use tenure_sink_postgres::exposure;
 
-use crate::dialect::Dialect;
 use crate::home::Home;
 use crate::route::rejection::describe;
 
 /// Call this after the tables are installed.
 pub(crate) async fn warn<H: Home>(database: &H) {
-    let is_postgres = H::DIALECT == Some(Dialect::Postgres);
-    let Some((fence, _)) = database.fence_sql().filter(|_| is_postgres) else { return };
+    let Some(statements) = database.postgres() else { return };
 
-    match database.query(&exposure::query(&fence)).await {
+    match database.query(&exposure::query(&statements.settings().table)).await {
         Ok(rows) => {
             if let Some([Some(roles), Some(tables)]) = rows.last().map(Vec::as_slice) {
                 let next = exposure::next_step(roles, tables);

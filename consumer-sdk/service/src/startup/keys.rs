@@ -26,7 +26,10 @@ pub(crate) async fn install(
     count: Option<usize>,
     settings: &Settings,
 ) -> Result<()> {
-    let (Some(count), Some((check, script))) = (count, database.keys_sql()) else { return Ok(()) };
+    let (Some(count), Some(statements)) = (count, database.postgres()) else { return Ok(()) };
+    let check = statements.select_keys_installed();
+    let script = statements.install_keys();
+
     retry("the database", settings, || check_isolation(database)).await?;
     retry("the database", settings, || provide(database, &check, &script)).await?;
 

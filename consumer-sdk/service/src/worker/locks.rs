@@ -6,7 +6,6 @@ use tenure_sdk::grant::Grant;
 use tenure_sdk::report::BlockingLock;
 use tenure_sdk::sink::rows::{Rows, text};
 
-use crate::dialect::Dialect;
 use crate::home::Home;
 
 /// Bounds the size of the query.
@@ -20,10 +19,10 @@ const GRANTS_MAX: usize = 2_000;
 ///
 /// If the blocker is the call of another of `grants`, the cause is that slow handler, and no row is returned.
 pub(super) fn select_blocker<H: Home>(home: &H, grants: &[Grant]) -> Option<String> {
-    if H::DIALECT != Some(Dialect::Postgres) || grants.is_empty() {
+    if grants.is_empty() {
         return None;
     }
-    let (table, _) = home.fence_sql()?;
+    let table = &home.postgres()?.settings().table;
     let names =
         grants.iter().take(GRANTS_MAX).map(|grant| format!("{table}/{}", grant.resource.as_str()));
     let names =

@@ -301,10 +301,6 @@ impl Driver for SqlxSink {
         self.origin.is_none() && self.pool.is_exhausted()
     }
 
-    fn has_unsafe_nesting(&self) -> bool {
-        true
-    }
-
     async fn run(&self, grant: &Grant, text: &str) -> Result<Rows, SinkError> {
         let _claim = self.claim_query().await?;
         let mut open = self.open(grant, READ_COMMITTED).await?;

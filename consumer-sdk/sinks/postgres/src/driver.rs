@@ -43,12 +43,6 @@ pub trait Driver: Send + Sync + 'static {
         false
     }
 
-    /// Whether the library may roll back a handler's transaction when a nested `begin` fails.
-    #[doc(hidden)]
-    fn has_unsafe_nesting(&self) -> bool {
-        false
-    }
-
     /// Opens the connections that one more partition needs, and runs `text` on them. A failure is not reported.
     #[doc(hidden)]
     fn warm_up(&self, _text: &str) -> impl Future<Output = ()> + Send {

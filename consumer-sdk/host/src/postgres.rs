@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
-use tenure::backend::{CALLBACK_MAX, Combined, postgres_settings};
+use tenure::backend::{CALLBACK_MAX, Combined, Pending, Usage, postgres_settings};
 use tenure::sdk::details::extend_summary;
 use tenure::sdk::grant::Grant;
 use tenure::sdk::sink::{
@@ -243,10 +243,6 @@ impl Driver for Postgres {
         Some(&tx.open.watch)
     }
 
-    async fn execute_in(tx: &mut Tx, text: &str) -> Result<(), SinkError> {
-        tx.sql(Command::Execute(text.into())).await
-    }
-
     async fn commit_with(&self, mut tx: Tx, text: &str) -> Result<(), SinkError> {
         tx.commit(text).await.map_err(SinkError::in_doubt)
     }
@@ -380,8 +376,8 @@ impl Transaction for Tx {
     type Sink = Postgres;
     type Home = Combined<Postgres>;
 
-    fn has_queued(&self) -> bool {
-        self.open.has_queued.load(Ordering::Relaxed)
+    fn usage(&self) -> Usage {
+        Usage { has_queued: self.open.has_queued.load(Ordering::Relaxed), ..Usage::default() }
     }
 
     fn activity(&self) -> Option<Arc<dyn Activity>> {
@@ -396,6 +392,10 @@ impl Transaction for Tx {
             }
             Ok(())
         })
+    }
+
+    fn run_script<'a>(&'a mut self, script: &'a str) -> Pending<'a, ()> {
+        Box::pin(self.sql(Command::Execute(script.into())))
     }
 }
 

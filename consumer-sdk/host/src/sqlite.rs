@@ -141,10 +141,6 @@ impl Home for Sqlite {
     fn query<'a>(&'a self, query: &'a str) -> Pending<'a, Rows> {
         Box::pin(async move { self.connection().await?.sql(Command::Run(query.into())).await })
     }
-
-    fn execute_in<'a>(tx: &'a mut Tx, text: &'a str) -> Pending<'a, ()> {
-        Box::pin(async move { tx.sql(Command::Execute(text.into())).await.map(drop) })
-    }
 }
 
 pub(crate) struct Tx(Lane);
@@ -163,6 +159,10 @@ impl Tx {
 impl Transaction for Tx {
     type Sink = Sqlite;
     type Home = Sqlite;
+
+    fn run_script<'a>(&'a mut self, script: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move { self.sql(Command::Execute(script.into())).await.map(drop) })
+    }
 }
 
 /// Replaces `?1` with the resource and the other parameters with `literals`. No name contains a question mark.

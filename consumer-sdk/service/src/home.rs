@@ -1,5 +1,6 @@
 //! What a service needs from the place that stores its offsets.
 
+mod ending;
 mod inspection;
 
 use std::error::Error;
@@ -138,10 +139,20 @@ pub trait Transaction: Send + Sized + 'static {
         None
     }
 
-    /// Whether a handler has queued a write in this transaction.
+    /// What the handlers have done in this transaction so far.
     #[doc(hidden)]
-    fn has_queued(&self) -> bool {
-        false
+    fn usage(&self) -> Usage {
+        Usage::default()
+    }
+
+    /// Precedes the calls of a transaction that the messages of `on` handlers share.
+    #[doc(hidden)]
+    fn note_sharing(&mut self) {}
+
+    /// Runs statements of Tenure, without parameters.
+    #[doc(hidden)]
+    fn run_script<'a>(&'a mut self, _script: &'a str) -> Pending<'a, ()> {
+        no_database()
     }
 
     /// Reports whether the handler waits for the database. With `None`, it may do so at any time.
@@ -156,11 +167,32 @@ pub trait Transaction: Send + Sized + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
+    /// Finds out whether a handler has ended the transaction, which then rolls back. `error` is the text of its failure.
+    #[doc(hidden)]
+    fn find_ending<'a>(
+        &'a mut self,
+        error: &'a str,
+        is_connected: bool,
+    ) -> BoxFuture<'a, Option<Ending>> {
+        Box::pin(ending::find(self, error, is_connected))
+    }
+
     /// Combines the result of the handlers with those of the writes that they have queued.
     #[doc(hidden)]
     fn finish(&mut self, handled: Result<(), BoxError>) -> BoxFuture<'_, Result<(), BoxError>> {
         Box::pin(std::future::ready(handled))
     }
+}
+
+/// What the handlers of a transaction have done that concerns the service.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Usage {
+    /// Whether one has queued a write.
+    pub has_queued: bool,
+    /// Whether the last call has asked for something that a shared transaction does not allow.
+    pub needs_own_transaction: bool,
+    /// For [`write_separately`]: whether rows may have committed if the commit finds that the transaction has ended.
+    pub is_exposed: bool,
 }
 
 /// A database or the coordinator. All PostgreSQL drivers share one implementation.
@@ -322,33 +354,6 @@ pub trait Home: Send + Sync + Sized + 'static {
     fn watch(_transaction: &Self::Tx) -> Option<&Watch> {
         None
     }
-
-    /// Finds out whether a handler has ended the transaction, which then rolls back. `error` is the text of its failure.
-    fn ending<'a>(
-        _transaction: &'a mut Self::Tx,
-        _error: &'a str,
-        _is_connected: bool,
-    ) -> BoxFuture<'a, Option<Ending>> {
-        Box::pin(std::future::ready(None))
-    }
-
-    /// For [`write_separately`]: whether rows may have committed if the commit finds that the transaction has ended.
-    fn is_exposed(_transaction: &Self::Tx) -> bool {
-        false
-    }
-
-    /// Precedes the calls of a transaction that the messages of `on` handlers share.
-    fn note_sharing(_transaction: &mut Self::Tx) {}
-
-    /// Whether the last call has asked for something that such a transaction does not allow.
-    fn needs_own_transaction(_transaction: &Self::Tx) -> bool {
-        false
-    }
-
-    /// Runs one statement without parameters in a handler's transaction.
-    fn execute_in<'a>(_transaction: &'a mut Self::Tx, _statement: &'a str) -> Pending<'a, ()> {
-        no_database()
-    }
 }
 
 /// The cause of a transient error of [`Home::set_up`] that has waited for a lock.
@@ -412,7 +417,7 @@ pub fn write_separately<'a, S: FenceStore<Transaction: Transaction>>(
             return Err(SinkError::from_handler(error, |link| FenceStore::classify(store, link)));
         }
 
-        let is_exposed = <S::Transaction as Transaction>::Home::is_exposed(&transaction);
+        let is_exposed = transaction.usage().is_exposed;
         let committed = transaction.commit(next).await;
         if is_exposed && committed.as_ref().is_err_and(SinkError::is_ended_by_handler) {
             report_unfenced(&[&work]);
@@ -442,7 +447,7 @@ pub(crate) fn apply<'a, X: Transaction>(
         let called = AssertUnwindSafe(call_handlers(transaction, works, restore));
         let handled = match called.catch_unwind().await {
             // The handler may have ignored the refusal, rejected its record because of it, or unwrapped it.
-            _ if X::Home::needs_own_transaction(transaction) => {
+            _ if transaction.usage().needs_own_transaction => {
                 inspection::end_sharing(works);
                 Err(inspection::inspect(transaction, works, NEEDS_OWN.into()).await)
             }
@@ -477,7 +482,7 @@ async fn call_handlers<X: Transaction>(
 
     for work in works {
         for statement in work.statements() {
-            X::Home::execute_in(transaction, &statement).await?;
+            transaction.run_script(&statement).await?;
         }
     }
 
@@ -487,13 +492,13 @@ async fn call_handlers<X: Transaction>(
     let is_singly = restore.is_some() && !route.takes_batches();
 
     if own.is_none() && !entries.iter().any(|entry| route.sharing(entry).takes_batches()) {
-        X::Home::note_sharing(transaction);
+        transaction.note_sharing();
     }
 
     while !entries.is_empty() {
         let call = entries.drain(..if is_singly { 1 } else { entries.len() }).collect();
         let handled = route.handle(transaction, call).await;
-        if let Some(entry) = own.filter(|_| transaction.has_queued()) {
+        if let Some(entry) = own.filter(|_| transaction.usage().has_queued) {
             route.sharing(entry).note_queue(&entry.record.topic);
         }
         transaction.finish(handled).await?;
@@ -501,7 +506,7 @@ async fn call_handlers<X: Transaction>(
         X::Home::watch(transaction).map_or(Ok(()), Watch::check)?;
 
         if let Some(restore) = restore {
-            X::Home::execute_in(transaction, restore).await?;
+            transaction.run_script(restore).await?;
         }
     }
 
@@ -515,12 +520,12 @@ async fn call_handlers<X: Transaction>(
 /// Precedes each call of a handler. After the `ROLLBACK` of an earlier message in a shared transaction, the call's writes
 /// would commit without the fence, and again at each retry.
 pub(crate) async fn ensure_open<X: Transaction>(transaction: &mut X) -> Result<(), SinkError> {
-    if X::Home::needs_own_transaction(transaction) {
+    if transaction.usage().needs_own_transaction {
         return Err(SinkError::transient(NEEDS_OWN));
     }
 
     match X::Home::watch(transaction).and_then(Watch::take_open_check) {
-        Some(check) => X::Home::execute_in(transaction, check).await,
+        Some(check) => transaction.run_script(check).await,
         None => Ok(()),
     }
 }

@@ -75,7 +75,7 @@ pub mod backend {
     pub use crate::deadline::{Deadline, Overdue};
     pub use crate::dialect::Dialect;
     pub use crate::home::Work;
-    pub use crate::home::{Home, Pending, write_separately};
+    pub use crate::home::{Home, Pending, Usage, write_separately};
     pub use crate::homes::combined::{Combined, postgres_settings};
     pub use crate::json::{Choice, Payload, Shape, TimeValue, json_parts};
     pub use crate::resume::resume_here;

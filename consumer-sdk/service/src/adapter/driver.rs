@@ -162,10 +162,6 @@ impl<A: Adapter> Driver for PoolDriver<A> {
         Some(&tx.open.watch)
     }
 
-    async fn execute_in(tx: &mut Tx<A>, text: &str) -> Result<(), SinkError> {
-        tx.open.run_script(text).await.map(drop)
-    }
-
     async fn commit_with(&self, tx: Tx<A>, text: &str) -> Result<(), SinkError> {
         tx.open.commit_with(text).await
     }
@@ -211,5 +207,9 @@ impl<A: Adapter> Transaction for Tx<A> {
 
     fn finish(&mut self, handled: Result<(), BoxError>) -> BoxFuture<'_, Result<(), BoxError>> {
         Box::pin(std::future::ready(handled.inspect_err(|error| self.open.note_error(&**error))))
+    }
+
+    fn run_script<'a>(&'a mut self, script: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move { self.open.run_script(script).await.map(drop) })
     }
 }

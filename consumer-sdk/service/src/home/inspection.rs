@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_sdk::sink::{BoxError, ENDED_BY_HANDLER, ErrorClass, SinkError, describe};
 use tokio::time::timeout;
 
-use super::{Home, Transaction, Work};
+use super::{Transaction, Work};
 use crate::route::Entry;
 
 /// After an outage, the connection may be silent, and nothing else depends on its response.
@@ -37,7 +37,7 @@ pub(super) async fn inspect<X: Transaction>(
     let text = describe(&*error);
     let inspection = async {
         let loss = transaction.check_connection().await.err();
-        let ending = X::Home::ending(transaction, &text, loss.is_none()).await;
+        let ending = transaction.find_ending(&text, loss.is_none()).await;
         (loss, ending)
     };
     let limit = if is_outage { AFTER_OUTAGE_MAX } else { Duration::MAX };

@@ -1,6 +1,5 @@
 //! PostgreSQL with shared transactions, on any driver.
 
-mod ending;
 mod session;
 mod set_up;
 
@@ -21,9 +20,7 @@ use tenure_sink_postgres::{
 
 use crate::dialect::Dialect;
 use crate::home::Work;
-use crate::home::{
-    Ending, Holder, Home, Pending, Transaction, apply, placeholder, report_unfenced,
-};
+use crate::home::{Holder, Home, Pending, Transaction, apply, placeholder, report_unfenced};
 use crate::settings::Settings;
 
 /// Concurrent `CREATE TABLE IF NOT EXISTS` statements can fail.
@@ -196,18 +193,6 @@ impl<D: Driver<Transaction = X>, X: Transaction> Home for Combiner<D, Work<X>> {
 
     fn watch(transaction: &X) -> Option<&Watch> {
         D::watch(transaction)
-    }
-
-    fn ending<'a>(
-        transaction: &'a mut X,
-        error: &'a str,
-        is_connected: bool,
-    ) -> BoxFuture<'a, Option<Ending>> {
-        Box::pin(ending::find::<D>(transaction, error, is_connected))
-    }
-
-    fn execute_in<'a>(transaction: &'a mut X, statement: &'a str) -> Pending<'a, ()> {
-        Box::pin(D::execute_in(transaction, statement))
     }
 }
 

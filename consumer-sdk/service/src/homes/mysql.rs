@@ -16,7 +16,9 @@ use tenure_sink_mysql::{classify, connect_options, sql};
 
 use crate::dialect::Dialect;
 use crate::home::Work;
-use crate::home::{Ending, Holder, Home, LockTimeout, Pending, Transaction, write_separately};
+use crate::home::{
+    Ending, Holder, Home, LockTimeout, Pending, Transaction, Usage, write_separately,
+};
 use crate::settings::Settings;
 
 /// Only MariaDB runs the comment.
@@ -56,6 +58,35 @@ impl Transaction for Tx {
 
     fn check_connection(&mut self) -> Pending<'_, ()> {
         Box::pin(Self::check_connection(self))
+    }
+
+    fn find_ending<'a>(
+        &'a mut self,
+        error: &'a str,
+        is_connected: bool,
+    ) -> BoxFuture<'a, Option<Ending>> {
+        Box::pin(async move {
+            let has_ended =
+                is_connected && !error.contains(DEADLOCK) && self.may_have_committed().await;
+            has_ended.then_some(Ending::AnyCall)
+        })
+    }
+
+    fn usage(&self) -> Usage {
+        Usage {
+            has_queued: false,
+            needs_own_transaction: self.has_refused_connection(),
+            is_exposed: self.is_exposed(),
+        }
+    }
+
+    fn note_sharing(&mut self) {
+        self.withhold_connection();
+    }
+
+    fn run_script<'a>(&'a mut self, script: &'a str) -> Pending<'a, ()> {
+        let query = sqlx::query(AssertSqlSafe(script)).persistent(false);
+        Box::pin(async move { self.execute(query).await.map(drop) })
     }
 }
 
@@ -115,41 +146,12 @@ impl Home for MysqlSink {
         Box::pin(self.cancel_statement(holder.grant))
     }
 
-    fn ending<'a>(
-        tx: &'a mut Tx,
-        error: &'a str,
-        is_connected: bool,
-    ) -> BoxFuture<'a, Option<Ending>> {
-        Box::pin(async move {
-            let has_ended =
-                is_connected && !error.contains(DEADLOCK) && tx.may_have_committed().await;
-            has_ended.then_some(Ending::AnyCall)
-        })
-    }
-
-    fn is_exposed(tx: &Tx) -> bool {
-        tx.is_exposed()
-    }
-
-    fn note_sharing(tx: &mut Tx) {
-        tx.withhold_connection();
-    }
-
-    fn needs_own_transaction(tx: &Tx) -> bool {
-        tx.has_refused_connection()
-    }
-
     fn unscheduled_pool_size(&self) -> Option<usize> {
         self.settings().connections_max.try_into().ok()
     }
 
     fn reconnect(&self) -> Option<&Reconnect> {
         Some(self.reconnect())
-    }
-
-    fn execute_in<'a>(tx: &'a mut Tx, statement: &'a str) -> Pending<'a, ()> {
-        let query = sqlx::query(AssertSqlSafe(statement)).persistent(false);
-        Box::pin(async move { tx.execute(query).await.map(drop) })
     }
 
     fn set_up<'a>(&'a self, script: &'a str) -> Pending<'a, ()> {

@@ -17,7 +17,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
 use super::combined::{Combined, postgres_settings, postgres_url};
-use crate::home::{Pending, Transaction};
+use crate::home::{Pending, Transaction, Usage};
 use crate::outbox::Outbox;
 use crate::outbox::buffer::Buffer;
 use crate::outbox::publish::{PUBLISH, Publish, header_arrays};
@@ -157,8 +157,8 @@ impl Transaction for Tx {
         })
     }
 
-    fn has_queued(&self) -> bool {
-        self.has_queued
+    fn usage(&self) -> Usage {
+        Usage { has_queued: self.has_queued, ..Usage::default() }
     }
 
     fn activity(&self) -> Option<Arc<dyn Activity>> {
@@ -176,6 +176,10 @@ impl Transaction for Tx {
             let flushed = self.pipeline.flushed().await.map(drop).map_err(handler_error);
             known.map_or(handled.and(flushed), Err)
         })
+    }
+
+    fn run_script<'a>(&'a mut self, script: &'a str) -> Pending<'a, ()> {
+        Box::pin(self.pipeline.call(script))
     }
 }
 
@@ -210,10 +214,6 @@ impl Driver for TxDriver {
 
     fn watch(tx: &Tx) -> Option<&Watch> {
         PostgresSink::watch(tx.pipeline.transaction())
-    }
-
-    async fn execute_in(tx: &mut Tx, text: &str) -> Result<(), SinkError> {
-        tx.pipeline.call(text).await
     }
 
     async fn commit_with(&self, tx: Tx, text: &str) -> Result<(), SinkError> {

@@ -26,11 +26,15 @@ impl Transaction for Tx {
     }
 
     fn activity(&self) -> Option<Arc<dyn Activity>> {
-        Some(Self::activity(self))
+        Some(self.open.activity())
     }
 
     fn check_connection(&mut self) -> BoxFuture<'_, Result<(), SinkError>> {
-        Box::pin(Self::check_connection(self))
+        Box::pin(self.open.check_connection())
+    }
+
+    fn run_script<'a>(&'a mut self, script: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move { self.open.run_script(script).await.map(drop) })
     }
 }
 

@@ -24,6 +24,11 @@ impl Transaction for Tx {
             SqliteSink::open(settings.sqlite_path()?, SqliteSettings::default()).await
         })
     }
+
+    fn run_script<'a>(&'a mut self, script: &'a str) -> Pending<'a, ()> {
+        let script = script.to_owned();
+        Box::pin(Self::run(self, move |connection| connection.execute_batch(&script)))
+    }
 }
 
 impl Home for SqliteSink {
@@ -65,11 +70,6 @@ impl Home for SqliteSink {
     fn execute<'a>(&'a self, script: &'a str) -> Pending<'a, ()> {
         let script = script.to_owned();
         Box::pin(self.with_connection(move |connection| connection.execute_batch(&script)))
-    }
-
-    fn execute_in<'a>(tx: &'a mut Tx, statement: &'a str) -> Pending<'a, ()> {
-        let statement = statement.to_owned();
-        Box::pin(tx.run(move |connection| connection.execute_batch(&statement)))
     }
 
     fn query<'a>(&'a self, query: &'a str) -> Pending<'a, Rows> {

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::controls::Protection;
 use super::database::{self, Database, SqlError};
-use crate::home::Transaction;
+use crate::home::{Pending, Transaction};
 use crate::homes::combined::{Combined, postgres_settings};
 use crate::settings::Settings;
 
@@ -34,6 +34,10 @@ pub(super) struct Tx {
 impl Transaction for Tx {
     type Sink = Pool;
     type Home = Combined<Pool>;
+
+    fn run_script<'a>(&'a mut self, script: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move { self.open.run(script).await.map(drop).map_err(SinkError::transient) })
+    }
 }
 
 impl Pool {
@@ -102,13 +106,9 @@ impl Driver for Pool {
         Ok(self.begin(grant, text).await?.0)
     }
 
-    async fn execute_in(tx: &mut Tx, text: &str) -> Result<(), SinkError> {
-        tx.open.run(text).await.map(drop).map_err(SinkError::transient)
-    }
-
     async fn commit_with(&self, mut tx: Tx, text: &str) -> Result<(), SinkError> {
         self.lose("lost request")?;
-        Self::execute_in(&mut tx, text).await.map_err(SinkError::in_doubt)?;
+        tx.run_script(text).await.map_err(SinkError::in_doubt)?;
         tx.open.commit().map_err(|error| SinkError::Unknown(error.into()))?;
         self.lose("lost response")
     }
@@ -118,7 +118,7 @@ impl Driver for Pool {
         self.database.count("link");
 
         self.lose("lost link")?;
-        Self::execute_in(&mut tx, end).await?;
+        tx.run_script(end).await?;
         tx.open.commit_and_chain().map_err(SinkError::transient)?;
 
         // Under repeatable read, the next fence can meet a conflict after the commit.

@@ -121,7 +121,7 @@ impl<X: Transaction> Route<X> for Observed<X> {
                 *self.observer.pause.lock() = HandlerError::pause_of(&**error);
             }
 
-            if tx.has_queued() {
+            if tx.usage().has_queued {
                 sharing.note_queue(&topic);
             }
             if sharing.is_shared() && !self.route.takes_batches() {

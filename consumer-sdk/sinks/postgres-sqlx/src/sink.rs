@@ -319,10 +319,6 @@ impl Driver for SqlxSink {
         Some(&transaction.open.watch)
     }
 
-    async fn execute_in(transaction: &mut SqlxTransaction, text: &str) -> Result<(), SinkError> {
-        transaction.open.run_script(text).await.map(drop)
-    }
-
     async fn commit_with(&self, transaction: SqlxTransaction, text: &str) -> Result<(), SinkError> {
         transaction.open.commit_with(text).await
     }

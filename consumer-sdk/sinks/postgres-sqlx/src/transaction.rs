@@ -1,7 +1,6 @@
 //! The transaction that the sink gives a handler.
 
 use std::ops::{Deref, DerefMut};
-use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::BoxFuture;
@@ -10,7 +9,7 @@ use sqlx::query::Query;
 use sqlx::{Execute, PgConnection, PgPool, PgTransaction, Postgres};
 use tenure_adapter::OpenTransaction;
 use tenure_sdk::grant::Grant;
-use tenure_sdk::sink::{Activity, Recorder, Role, SinkError};
+use tenure_sdk::sink::{Recorder, Role, SinkError};
 use tenure_sink_postgres::statements::Watch;
 
 use crate::error::{classify, server_error};
@@ -22,7 +21,9 @@ use crate::error::{classify, server_error};
 /// transaction, the executor of a query is `tx.as_mut()`.
 #[derive(Debug)]
 pub struct SqlxTransaction {
-    pub(crate) open: OpenTransaction<PgPool>,
+    /// For a service. Not part of the public API.
+    #[doc(hidden)]
+    pub open: OpenTransaction<PgPool>,
     recorder: Recorder,
 }
 
@@ -79,19 +80,6 @@ impl SqlxTransaction {
     /// `begin` on it makes a savepoint. The transaction itself must not be ended through it: its commit is then refused.
     pub fn connection(&mut self) -> &mut PgConnection {
         self
-    }
-
-    /// Fails if the connection is lost, and the handler may have met that without the sink's knowledge.
-    #[doc(hidden)]
-    pub async fn check_connection(&mut self) -> Result<(), SinkError> {
-        self.open.check_connection().await
-    }
-
-    /// Reports whether a statement is waiting for its response.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn activity(&self) -> Arc<dyn Activity> {
-        self.open.activity()
     }
 }
 

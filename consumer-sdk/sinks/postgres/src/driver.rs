@@ -71,13 +71,6 @@ pub trait Driver: Send + Sync + 'static {
         None
     }
 
-    /// Runs `text` in an open transaction.
-    #[doc(hidden)]
-    fn execute_in(
-        transaction: &mut Self::Transaction,
-        text: &str,
-    ) -> impl Future<Output = Result<(), SinkError>> + Send;
-
     /// Runs `text` and commits. Returns [`SinkError::Unknown`] if the commit may have been applied.
     #[doc(hidden)]
     fn commit_with(

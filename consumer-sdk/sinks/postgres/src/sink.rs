@@ -313,10 +313,6 @@ impl Driver for PostgresSink {
         Some(&transaction.watch)
     }
 
-    async fn execute_in(transaction: &mut PgTransaction, text: &str) -> Result<(), SinkError> {
-        transaction.call(text).await.map(drop)
-    }
-
     async fn commit_with(&self, transaction: PgTransaction, text: &str) -> Result<(), SinkError> {
         if self.statements.is_pooled() {
             transaction.forget_statements();

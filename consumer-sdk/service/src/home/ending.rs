@@ -1,23 +1,22 @@
 //! Finds out whether a handler with the library's own connection has ended its PostgreSQL transaction.
 
 use tenure_sdk::sink::ENDED_BY_HANDLER;
-use tenure_sink_postgres::Driver;
 use tenure_sink_postgres::statements::{CHECK_FENCED, CHECK_OPEN, COMMIT_REFUSED};
 
-use crate::home::Ending;
+use super::{Ending, Home, Transaction};
 
-/// As [`Home::ending`](crate::home::Home::ending).
-pub(super) async fn find<D: Driver>(
-    transaction: &mut D::Transaction,
+/// As [`Transaction::find_ending`]. Returns `None` for another database.
+pub(super) async fn find<X: Transaction>(
+    transaction: &mut X,
     error: &str,
     is_connected: bool,
 ) -> Option<Ending> {
-    let watch = D::watch(transaction).filter(|watch| watch.has_raw_access())?;
+    let watch = X::Home::watch(transaction).filter(|watch| watch.has_raw_access())?;
 
     if watch.is_protected {
         let is_refused = is_connected && error.contains("in a read-only transaction");
-        let has_ended = watch.has_ended()
-            || (is_refused && D::execute_in(transaction, CHECK_OPEN).await.is_err());
+        let has_ended =
+            watch.has_ended() || (is_refused && transaction.run_script(CHECK_OPEN).await.is_err());
         return has_ended.then_some(Ending::Protected);
     }
 
@@ -38,7 +37,7 @@ pub(super) async fn find<D: Driver>(
 
     // The call that failed may have left another transaction open.
     for (check, ending) in [(CHECK_OPEN, Ending::LastCall), (CHECK_FENCED, Ending::AnyCall)] {
-        if let Err(error) = D::execute_in(transaction, check).await {
+        if let Err(error) = transaction.run_script(check).await {
             return error.is_ended_by_handler().then_some(ending);
         }
     }

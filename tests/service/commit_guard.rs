@@ -152,8 +152,8 @@ impl Fixture {
         next: u64,
     ) -> Result<(), SinkError> {
         let limits = CallLimits { deadline: Duration::from_secs(300), limits_pauses: false };
-        let part = Part::new((steps, Arc::clone(&self.administrator)), 1);
-        let part = part.own(self.is_own).limited(Some(limits));
+        let mut part = Part::new((steps, Arc::clone(&self.administrator)), 1).own(self.is_own);
+        part.call = Some(limits);
         RUNTIME.block_on(writer.write(part, NextOffset::new(next).unwrap()))
     }
 

@@ -202,11 +202,12 @@ fn part<X: Transaction>(mut work: Work<X>) -> Part<Work<X>> {
     let place = work.place.take();
     let Work { is_own, limits, .. } = work;
 
-    Part::new(work, record_count)
-        .own(is_own)
-        .limited(limits)
-        .with_callbacks(Work::has_callbacks)
-        .on_unfenced(report_unfenced)
-        .followed_by(Work::following)
-        .admitted(ticket, place)
+    let mut part = Part::new(work, record_count).own(is_own);
+    part.call = limits;
+    part.has_callbacks = Work::has_callbacks;
+    part.on_unfenced = report_unfenced;
+    part.following = Work::following;
+    part.ticket = ticket;
+    part.place = place;
+    part
 }

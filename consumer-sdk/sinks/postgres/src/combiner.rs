@@ -73,12 +73,24 @@ pub struct Part<T> {
     record_count: usize,
     is_urgent: bool,
     is_own: bool,
-    call: Option<CallLimits>,
-    has_callbacks: fn(&T) -> bool,
-    on_unfenced: fn(&[&T]),
-    following: fn(&T) -> Option<NextOffset>,
-    ticket: Option<Arc<Ticket>>,
-    place: Option<Place>,
+    /// The limits of a service's call.
+    #[doc(hidden)]
+    pub call: Option<CallLimits>,
+    /// Whether the handler has left callbacks. They make the commit durable, and end a run.
+    #[doc(hidden)]
+    pub has_callbacks: fn(&T) -> bool,
+    /// Called with the data of all parts if the commit finds that a handler has ended an unprotected transaction.
+    #[doc(hidden)]
+    pub on_unfenced: fn(&[&T]),
+    /// Returns, after the handler, the offset of an own write that follows at once with the same ticket and limits.
+    #[doc(hidden)]
+    pub following: fn(&T) -> Option<NextOffset>,
+    /// The ticket that a service has taken. The service repeats a shared write that fails.
+    #[doc(hidden)]
+    pub ticket: Option<Arc<Ticket>>,
+    /// The service's place in a poll.
+    #[doc(hidden)]
+    pub place: Option<Place>,
 }
 
 impl<T> Part<T> {
@@ -108,41 +120,6 @@ impl<T> Part<T> {
     #[must_use]
     pub fn own(self, is_own: bool) -> Self {
         Self { is_own, ..self }
-    }
-
-    /// Sets the limits of a service's call.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn limited(self, call: Option<CallLimits>) -> Self {
-        Self { call, ..self }
-    }
-
-    /// Sets the check for whether the handler has left callbacks. They make the commit durable, and end a run.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_callbacks(self, has_callbacks: fn(&T) -> bool) -> Self {
-        Self { has_callbacks, ..self }
-    }
-
-    /// Sets what to call, with the data of all parts, if the commit finds that a handler has ended an unprotected transaction.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn on_unfenced(self, on_unfenced: fn(&[&T])) -> Self {
-        Self { on_unfenced, ..self }
-    }
-
-    /// Sets what returns, after the handler, the offset of an own write that follows at once with the same ticket and limits.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn followed_by(self, following: fn(&T) -> Option<NextOffset>) -> Self {
-        Self { following, ..self }
-    }
-
-    /// Passes the ticket that a service has taken, and its place in a poll. The service repeats a shared write that fails.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn admitted(self, ticket: Option<Arc<Ticket>>, place: Option<Place>) -> Self {
-        Self { ticket, place, ..self }
     }
 
     fn has_callbacks(&self) -> bool {

@@ -45,31 +45,35 @@ pub(crate) trait Coordinator: Send + Sync + 'static {
 
     /// The time since the member's lease ended.
     fn unconfirmed_for(&self) -> Duration {
-        Duration::ZERO
+        self.session().map_or(Duration::ZERO, |session| session.unconfirmed_for())
     }
 
     /// Announces the shutdown. Returns whether the coordinator will move the partitions.
     fn announce_stop(&self) -> bool {
-        false
+        self.session().is_some_and(|session| session.announce_stop())
     }
 
     /// Whether the coordinator accepts deleted topics and an empty subscription.
     fn may_drop_topics(&self) -> bool {
-        false
+        self.session().is_some_and(|session| session.may_drop_topics())
     }
 
     /// Whether the cluster was restored since this process first joined it.
     fn was_restored(&self) -> bool {
-        false
+        self.session().is_some_and(|session| session.was_restored())
     }
 
     /// The topics of a group, without those that it knows to be deleted.
     async fn topics(
         &self,
-        _group: &GroupId,
-        _deadline: Duration,
+        group: &GroupId,
+        deadline: Duration,
     ) -> Result<Vec<TopicName>, CallError> {
-        Ok(Vec::new())
+        let Some(session) = self.session() else { return Ok(Vec::new()) };
+
+        let overview = session.coordinator().overview(group, deadline).await?;
+        let present = overview.topics.iter().filter(|info| !info.deleted);
+        Ok(present.filter_map(|info| info.topic.parse().ok()).collect())
     }
 
     /// Confirms the grant, linearizably; also answers what an operator wants done with the offset first.
@@ -190,32 +194,6 @@ impl Coordinator for SessionCoordinator {
 
     fn session(&self) -> Option<SessionHandle> {
         Some(self.session.clone())
-    }
-
-    fn unconfirmed_for(&self) -> Duration {
-        self.session.unconfirmed_for()
-    }
-
-    fn announce_stop(&self) -> bool {
-        self.session.announce_stop()
-    }
-
-    fn may_drop_topics(&self) -> bool {
-        self.session.may_drop_topics()
-    }
-
-    fn was_restored(&self) -> bool {
-        self.session.was_restored()
-    }
-
-    async fn topics(
-        &self,
-        group: &GroupId,
-        deadline: Duration,
-    ) -> Result<Vec<TopicName>, CallError> {
-        let overview = self.session.coordinator().overview(group, deadline).await?;
-        let present = overview.topics.iter().filter(|info| !info.deleted);
-        Ok(present.filter_map(|info| info.topic.parse().ok()).collect())
     }
 
     async fn verify(

@@ -14,6 +14,8 @@ use tenure_model::{
 };
 use tenure_proto::convert::{offset_move_to_wire, partition_to_wire};
 use tenure_proto::v1;
+use tenure_proto::v1::offsets_client::OffsetsClient;
+use tenure_proto::v1::ownership_client::OwnershipClient;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -243,12 +245,8 @@ impl CoordinatorClient {
             };
             let left = deadline.saturating_sub(started.elapsed());
             let response = self
-                .call(Repeat::Safe, left, |channel| {
-                    let request = request.clone();
-                    async move {
-                        let mut client = v1::offsets_client::OffsetsClient::new(channel);
-                        client.commit(request).await.map(tonic::Response::into_inner)
-                    }
+                .send(left, request, |channel, request| async move {
+                    OffsetsClient::new(channel).commit(request).await
                 })
                 .await?;
             same_count(part.len(), response.verdicts.len())?;
@@ -281,14 +279,11 @@ impl CoordinatorClient {
             request: request.to_string(),
             secret: Secret::of_this_process().to_bytes(),
         };
-        self.call(Repeat::Safe, deadline, |channel| {
-            let request = request.clone();
-            async move {
-                let mut client = v1::offsets_client::OffsetsClient::new(channel);
-                client.rewind(request).await.map(|_index| ())
-            }
+        self.send(deadline, request, |channel, request| async move {
+            OffsetsClient::new(channel).rewind(request).await
         })
         .await
+        .map(drop)
     }
 
     /// Says how far a reset of an operator's is under a grant: the offset is about to move, or without `found` it has.
@@ -315,14 +310,11 @@ impl CoordinatorClient {
             kept,
             secret: Secret::of_this_process().to_bytes(),
         };
-        self.call(Repeat::Safe, deadline, |channel| {
-            let request = request.clone();
-            async move {
-                let mut client = v1::offsets_client::OffsetsClient::new(channel);
-                client.advance_reset(request).await.map(|_index| ())
-            }
+        self.send(deadline, request, |channel, request| async move {
+            OffsetsClient::new(channel).advance_reset(request).await
         })
         .await
+        .map(drop)
     }
 
     /// Checks whether grants are current, and returns one result for each, in order. The read is linearizable.
@@ -361,12 +353,8 @@ impl CoordinatorClient {
             };
             let left = deadline.saturating_sub(started.elapsed());
             let response = self
-                .call(Repeat::Safe, left, |channel| {
-                    let request = request.clone();
-                    async move {
-                        let mut client = v1::ownership_client::OwnershipClient::new(channel);
-                        client.verify(request).await.map(tonic::Response::into_inner)
-                    }
+                .send(left, request, |channel, request| async move {
+                    OwnershipClient::new(channel).verify(request).await
                 })
                 .await?;
             same_count(part.len(), response.verdicts.len())?;
@@ -395,12 +383,8 @@ impl CoordinatorClient {
             partitions: partitions.iter().map(|partition| partition_to_wire(*partition)).collect(),
         };
         let response = self
-            .call(Repeat::Safe, deadline, |channel| {
-                let request = request.clone();
-                async move {
-                    let mut client = v1::offsets_client::OffsetsClient::new(channel);
-                    client.fetch(request).await.map(tonic::Response::into_inner)
-                }
+            .send(deadline, request, |channel, request| async move {
+                OffsetsClient::new(channel).fetch(request).await
             })
             .await?;
         response
@@ -458,15 +442,7 @@ impl CoordinatorClient {
             index: Some(partition.index.get()),
             ..Default::default()
         };
-        let response = self
-            .call(Repeat::Safe, deadline, |channel| {
-                let request = request.clone();
-                async move {
-                    let mut client = v1::ownership_client::OwnershipClient::new(channel);
-                    client.query_group(request).await.map(tonic::Response::into_inner)
-                }
-            })
-            .await?;
+        let response = self.query_group(request, deadline).await?;
         Ok(response.partitions.iter().any(|info| info.paused))
     }
 
@@ -481,16 +457,30 @@ impl CoordinatorClient {
             overview: true,
             ..Default::default()
         };
-        let response = self
-            .call(Repeat::Safe, deadline, |channel| {
-                let request = request.clone();
-                async move {
-                    let mut client = v1::ownership_client::OwnershipClient::new(channel);
-                    client.query_group(request).await.map(tonic::Response::into_inner)
-                }
-            })
-            .await?;
+        let response = self.query_group(request, deadline).await?;
         Ok(response.overview.unwrap_or_default())
+    }
+
+    async fn query_group(
+        &self,
+        request: v1::QueryGroupRequest,
+        deadline: Duration,
+    ) -> Result<v1::QueryGroupResponse, CallError> {
+        self.send(deadline, request, |channel, request| async move {
+            OwnershipClient::new(channel).query_group(request).await
+        })
+        .await
+    }
+
+    /// As [`CoordinatorClient::call`], for a request that is safe to repeat. Each attempt gets a copy of it.
+    async fn send<R: Clone, T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
+        &self,
+        deadline: Duration,
+        request: R,
+        method: impl Fn(Channel, R) -> F,
+    ) -> Result<T, CallError> {
+        let attempt = |channel| method(channel, request.clone());
+        self.call(Repeat::Safe, deadline, attempt).await.map(tonic::Response::into_inner)
     }
 
     /// Makes a unary call to the Raft leader. `send` receives a connection and returns the response or the status.

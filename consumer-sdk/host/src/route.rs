@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure::Transaction;
 use tenure::backend::{
-    Condition, Deadline, Delivery, Entry, Overdue, Route, Sharing, Value, decide,
+    Deadline, Delivery, Entry, Overdue, Route, RouteOptions, Sharing, Value, decide,
 };
 use tenure::sdk::HandlerError;
 use tenure::sdk::sink::BoxError;
@@ -22,17 +22,12 @@ pub(crate) type Caller<X> = for<'a> fn(&'a mut X, &'a Arc<Lanes>, Command) -> Re
 pub(crate) struct LaneRoute<X> {
     pub(crate) index: usize,
     pub(crate) call: Caller<X>,
-    pub(crate) conditions: Vec<Condition>,
-    pub(crate) accepts_tombstones: bool,
+    pub(crate) options: RouteOptions,
     /// Whether the handler's lane decodes each record just before its call, as a poll loop does.
     pub(crate) decodes_in_call: bool,
-    pub(crate) takes_batches: bool,
     pub(crate) sharing: Sharing,
-    pub(crate) deadline: Option<Duration>,
     /// Of the decoder and the `before` step. It starts when a call has its lane.
     pub(crate) step_deadline: Deadline,
-    pub(crate) concurrency: Option<u16>,
-    pub(crate) parallel_keys: Option<u16>,
     pub(crate) decoder_lanes: Arc<Lanes>,
     pub(crate) before_lanes: Arc<Lanes>,
     pub(crate) handler_lanes: Arc<Lanes>,
@@ -89,20 +84,8 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
         })
     }
 
-    fn conditions(&self) -> &[Condition] {
-        &self.conditions
-    }
-
-    fn accepts_tombstones(&self) -> bool {
-        self.accepts_tombstones
-    }
-
-    fn concurrency(&self) -> Option<usize> {
-        self.concurrency.map(usize::from)
-    }
-
-    fn parallel_keys(&self) -> Option<usize> {
-        self.parallel_keys.map(usize::from)
+    fn options(&self) -> &RouteOptions {
+        &self.options
     }
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
@@ -117,20 +100,12 @@ impl<X: Transaction> Route<X> for LaneRoute<X> {
         })
     }
 
-    fn takes_batches(&self) -> bool {
-        self.takes_batches
-    }
-
     fn sharing(&self, _entry: &Entry) -> &Sharing {
         &self.sharing
     }
 
     fn shares(&self) -> bool {
         self.sharing.is_shared()
-    }
-
-    fn own_deadline(&self) -> Option<Duration> {
-        self.deadline
     }
 
     fn handle<'a>(

@@ -4,7 +4,9 @@ use std::time::Duration;
 use std::{io, slice};
 
 use anyhow::{Result, bail, ensure};
-use tenure::backend::{CallLimit, Condition, Deadline, Home, Sharing, maintain_metrics};
+use tenure::backend::{
+    CallLimit, Condition, Deadline, Home, RouteOptions, Sharing, maintain_metrics,
+};
 use tenure::sdk::sink::FenceStore;
 use tenure::testing::Drill;
 use tenure::{NoTx, Service, Settings, Transaction};
@@ -274,25 +276,28 @@ impl Plan {
         for (index, topic) in self.topics.into_iter().enumerate() {
             let Topic { name, conditions, takes_batches, shares, concurrency, deadline, .. } =
                 topic;
-            let route = LaneRoute {
-                index,
+            let options = RouteOptions {
                 conditions,
                 accepts_tombstones: topic.accepts_tombstones,
+                concurrency: concurrency.map(usize::from),
+                parallel_keys: topic.parallel_keys.map(usize::from),
+                takes_batches,
+                deadline,
+            };
+            let route = LaneRoute {
+                index,
+                options,
                 call,
                 decodes_in_call: has_runs
                     && topic.may_decode_in_call
                     && !takes_batches
                     && concurrency.is_none(),
-                takes_batches,
                 sharing: Sharing::new(
                     shares.or(topic.parallel_keys.map(|_| false)),
                     takes_batches,
                     &self.settings,
                 ),
-                deadline,
                 step_deadline: Deadline::of(&self.settings),
-                concurrency,
-                parallel_keys: topic.parallel_keys,
                 decoder_lanes: Lanes::new(context, &self.settings, lane_count),
                 before_lanes: Lanes::new(context, &self.settings, concurrency.unwrap_or(0)),
                 handler_lanes: Lanes::new(

@@ -489,7 +489,7 @@ async fn call_handlers<X: Transaction>(
     let route = &works[0].route;
     let own = works[0].entries.first().filter(|_| works[0].is_own);
     let restore = restore.filter(|_| own.is_none());
-    let is_singly = restore.is_some() && !route.takes_batches();
+    let is_singly = restore.is_some() && !route.options().takes_batches;
 
     if own.is_none() && !entries.iter().any(|entry| route.sharing(entry).takes_batches()) {
         transaction.note_sharing();

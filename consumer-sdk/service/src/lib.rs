@@ -84,7 +84,7 @@ pub mod backend {
     pub use crate::route::delivery::Delivery;
     pub use crate::route::rejection::{Decision, decide};
     pub use crate::route::sharing::Sharing;
-    pub use crate::route::{Entry, Route, Value};
+    pub use crate::route::{Entry, Route, RouteOptions, Value};
     pub use crate::run::Run;
     pub use crate::settings::{Spelling, pool_share};
     pub use crate::startup::check_coordinator;

@@ -45,11 +45,28 @@ impl Entry {
     ) -> Result<Self, BoxError> {
         let value = route.decode(std::slice::from_ref(record)).await.pop().ok_or("no value")??;
         let mut entry = Self { value, record: Arc::clone(record), before: None };
-        if route.concurrency().is_some() {
+        if route.options().concurrency.is_some() {
             entry.before = Some(route.before(&entry).await?);
         }
         Ok(entry)
     }
+}
+
+/// Which records a route takes, and how its steps are called.
+#[derive(Debug, Default)]
+pub struct RouteOptions {
+    /// What a record must satisfy to reach the handler.
+    pub conditions: Vec<Condition>,
+    /// Whether the handler declares an optional value, and so expects tombstones.
+    pub accepts_tombstones: bool,
+    /// How many `before` steps may run at once; `None` without that step.
+    pub concurrency: Option<usize>,
+    /// How many calls of the handler may run at once, each for another key; `None` if they follow the partition's order.
+    pub parallel_keys: Option<usize>,
+    /// Whether the handler takes a batch instead of one message.
+    pub takes_batches: bool,
+    /// The deadline of a route that has one handler, if it differs from the service's.
+    pub deadline: Option<Duration>,
 }
 
 /// The user's code for one topic, with transactions of type `X`. Each step may fail with [`reject`](crate::reject).
@@ -60,29 +77,11 @@ pub trait Route<X>: Send + Sync + 'static {
         records: &'a [Arc<Delivery>],
     ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>>;
 
-    /// What a record must satisfy to reach this handler.
-    fn conditions(&self) -> &[Condition] {
-        &[]
-    }
-
-    /// Whether the handler declares an optional value, and so expects tombstones.
-    fn accepts_tombstones(&self) -> bool {
-        false
-    }
-
-    /// How many `before` steps may run at once; `None` without that step.
-    fn concurrency(&self) -> Option<usize>;
-
-    /// How many calls of the handler may run at once, each for another key; `None` if they follow the partition's order.
-    fn parallel_keys(&self) -> Option<usize> {
-        None
-    }
+    /// What is fixed when the route is created.
+    fn options(&self) -> &RouteOptions;
 
     /// Runs the `before` step.
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>>;
-
-    /// Whether the handler takes a batch instead of one message.
-    fn takes_batches(&self) -> bool;
 
     /// Whether the handler of `entry` shares transactions.
     fn sharing(&self, entry: &Entry) -> &Sharing;
@@ -94,12 +93,7 @@ pub trait Route<X>: Send + Sync + 'static {
 
     /// The deadline of the handler of `entry`, if it differs from the service's.
     fn deadline(&self, _entry: &Entry) -> Option<Duration> {
-        self.own_deadline()
-    }
-
-    /// The same for a route that has one handler.
-    fn own_deadline(&self) -> Option<Duration> {
-        None
+        self.options().deadline
     }
 
     /// Runs the handler over entries of one or more partitions.

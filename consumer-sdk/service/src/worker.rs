@@ -298,7 +298,7 @@ impl<X: Transaction> Worker<X> {
         let sharing = route.sharing(entry);
 
         // Without a rollback, a failure would repeat the effects of the messages before it.
-        if !X::Home::ABILITIES.rolls_back && !route.takes_batches() {
+        if !X::Home::ABILITIES.rolls_back && !route.options().takes_batches {
             return if sharing.takes_batches() { Need::Own } else { Need::Run };
         }
         let is_shared = sharing.is_shared() && self.unfenced.count(&entry.record).is_none();
@@ -340,7 +340,7 @@ impl<X: Transaction> Worker<X> {
         // Two patterns may overlap in a topic that the startup could not know.
         let handlers = self.routes.handlers(&selected);
         check_same_parallel_keys(name.as_str(), handlers.iter())?;
-        if handlers[0].parallel_keys().is_some() {
+        if handlers[0].options().parallel_keys.is_some() {
             self.turns.exempt(name);
         }
 
@@ -350,12 +350,13 @@ impl<X: Transaction> Worker<X> {
             let route = Arc::new(Timed { route: self.routes.combine(selected), timing });
 
             // Without a rollback, the batch handlers of a topic that has several get one message at a time.
-            let waits_for_batches = route.takes_batches()
+            let waits_for_batches = route.options().takes_batches
                 || (X::Home::ABILITIES.rolls_back
-                    && handlers.iter().any(|one| one.takes_batches()));
-            let steps = route.concurrency().map(Slots::of_steps);
+                    && handlers.iter().any(|one| one.options().takes_batches));
+            let steps = route.options().concurrency.map(Slots::of_steps);
             let calls = route
-                .parallel_keys()
+                .options()
+                .parallel_keys
                 .map(|count| Slots::of_calls(count.min(self.home.calls_max())));
             let shared_records = Mutex::new(batch::FIRST_SHARED_RECORDS);
             Arc::new(Subscription {

@@ -10,11 +10,10 @@ use crate::api::message::Message;
 use crate::api::topic::Topic;
 use crate::deadline::Deadline;
 use crate::home::{Transaction, ensure_open};
-use crate::route::condition::Condition;
 use crate::route::delivery::Delivery;
 use crate::route::rejection::{foreign, is_skip};
 use crate::route::sharing::Sharing;
-use crate::route::{Entry, Route, Value};
+use crate::route::{Entry, Route, RouteOptions, Value};
 
 type Handled<'a> = BoxFuture<'a, Result<(), BoxError>>;
 
@@ -135,20 +134,8 @@ where
         })
     }
 
-    fn conditions(&self) -> &[Condition] {
-        &self.topic.conditions
-    }
-
-    fn accepts_tombstones(&self) -> bool {
-        std::any::type_name::<T>().starts_with("core::option::Option<")
-    }
-
-    fn concurrency(&self) -> Option<usize> {
-        self.topic.concurrency
-    }
-
-    fn parallel_keys(&self) -> Option<usize> {
-        self.topic.parallel_keys
+    fn options(&self) -> &RouteOptions {
+        &self.topic.options
     }
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
@@ -158,10 +145,6 @@ where
             let prepared = self.deadline.limit("before step", &record, step).await?;
             prepared.map_err(|error| foreign::of_code("before step", error))
         })
-    }
-
-    fn takes_batches(&self) -> bool {
-        matches!(self.call, Call::PerBatch(_))
     }
 
     fn sharing(&self, _entry: &Entry) -> &Sharing {

@@ -104,7 +104,7 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
     {
         let (topic, state) = (topic.into(), self.state.clone());
         let call = Call::PerMessage(Box::new(move |input, tx| handler.call(input, tx, &state)));
-        let shares = topic.shares.or(topic.parallel_keys.map(|_| false));
+        let shares = topic.shares.or(topic.options.parallel_keys.map(|_| false));
         let sharing = Sharing::new(shares, false, &self.plan.settings);
         let deadline = Deadline::of(&self.plan.settings);
         self.route(topic.name.clone(), TypedRoute { topic, call, sharing, deadline })
@@ -120,7 +120,8 @@ impl<X: Transaction, S: Clone + Send + Sync + 'static> Service<X, S> {
         T: Send + Sync + 'static,
         B: Send + Sync + 'static,
     {
-        let (topic, state) = (topic.into(), self.state.clone());
+        let (mut topic, state) = (topic.into(), self.state.clone());
+        topic.options.takes_batches = true;
         let call = Call::PerBatch(Box::new(move |input, tx| handler.call(input, tx, &state)));
         if topic.shares == Some(false) {
             self.plan.unshared_batches = Some(topic.name.clone());

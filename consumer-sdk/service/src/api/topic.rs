@@ -14,7 +14,7 @@ use crate::json;
 use crate::route::condition::Condition;
 use crate::route::delivery::Delivery;
 use crate::route::rejection::reject;
-use crate::route::{Entry, Value};
+use crate::route::{Entry, RouteOptions, Value};
 
 type Step<T> = Box<dyn Fn(Message<T>) -> BoxFuture<'static, Result<Value, BoxError>> + Send + Sync>;
 
@@ -24,9 +24,7 @@ type Step<T> = Box<dyn Fn(Message<T>) -> BoxFuture<'static, Result<Value, BoxErr
 /// those that appear later, except those that the service publishes to.
 pub struct Topic<T, B = ()> {
     pub(crate) name: String,
-    pub(crate) concurrency: Option<usize>,
-    pub(crate) parallel_keys: Option<usize>,
-    pub(crate) conditions: Vec<Condition>,
+    pub(crate) options: RouteOptions,
     pub(crate) shares: Option<bool>,
     decode: Step<()>,
     before: Step<T>,
@@ -60,11 +58,10 @@ impl<T: Send + Sync + 'static> Topic<T> {
         F: Fn(Message) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = anyhow::Result<T>> + Send + 'static,
     {
+        let accepts_tombstones = std::any::type_name::<T>().starts_with("core::option::Option<");
         Self {
             name: name.into(),
-            concurrency: None,
-            parallel_keys: None,
-            conditions: Vec::new(),
+            options: RouteOptions { accepts_tombstones, ..RouteOptions::default() },
             shares: None,
             decode: erase(decode),
             before: erase(nothing),
@@ -83,19 +80,9 @@ impl<T: Send + Sync + 'static> Topic<T> {
         F: Fn(Message<T>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = anyhow::Result<B>> + Send + 'static,
     {
-        let Self { name, parallel_keys, conditions, shares, decode, unit, .. } = self;
-        let concurrency = Some(concurrency);
-        Topic {
-            name,
-            concurrency,
-            parallel_keys,
-            conditions,
-            shares,
-            decode,
-            before: erase(step),
-            unit,
-            result: PhantomData,
-        }
+        let Self { name, mut options, shares, decode, unit, .. } = self;
+        options.concurrency = Some(concurrency);
+        Topic { name, options, shares, decode, before: erase(step), unit, result: PhantomData }
     }
 }
 
@@ -107,7 +94,8 @@ impl<T: Send + Sync + 'static, B> Topic<T, B> {
     /// the value in quotes, it becomes a dead letter instead.
     #[must_use]
     pub fn when_header(mut self, name: impl Into<String>, value: impl AsRef<[u8]>) -> Self {
-        Condition::Header(name.into(), vec![value.as_ref().to_vec()]).add_to(&mut self.conditions);
+        Condition::Header(name.into(), vec![value.as_ref().to_vec()])
+            .add_to(&mut self.options.conditions);
         self
     }
 
@@ -117,7 +105,7 @@ impl<T: Send + Sync + 'static, B> Topic<T, B> {
     /// A tombstone has no fields, so if `T` is an `Option`, the topic also needs a handler without such a condition.
     #[must_use]
     pub fn when_field(mut self, path: impl Into<String>, value: impl Into<String>) -> Self {
-        Condition::Field(path.into(), vec![value.into()]).add_to(&mut self.conditions);
+        Condition::Field(path.into(), vec![value.into()]).add_to(&mut self.options.conditions);
         self
     }
 
@@ -137,8 +125,9 @@ impl<T: Send + Sync + 'static, B> Topic<T, B> {
     /// holds up only its key. Each call has its own transaction, so keys that share a row must lock it.
     /// `docs/develop/parallel-keys.md` has the details.
     #[must_use]
-    pub fn parallel_keys(self, count: usize) -> Self {
-        Self { parallel_keys: Some(count), ..self }
+    pub fn parallel_keys(mut self, count: usize) -> Self {
+        self.options.parallel_keys = Some(count);
+        self
     }
 
     pub(crate) fn run_decoder(

@@ -11,12 +11,13 @@ use crate::route::condition::{Condition, Unselected, nearly_holds};
 use crate::route::delivery::Delivery;
 use crate::route::rejection::reject;
 use crate::route::sharing::Sharing;
-use crate::route::{Entry, Route, Value};
+use crate::route::{Entry, Route, RouteOptions, Value};
 
 /// Whether `earlier` takes every record that `later` would.
 pub(crate) fn hides<X: 'static>(earlier: &Arc<dyn Route<X>>, later: &Arc<dyn Route<X>>) -> bool {
-    let holds = |wide: &Condition| later.conditions().iter().any(|own| wide.follows_from(own));
-    earlier.conditions().iter().all(holds)
+    let holds =
+        |wide: &Condition| later.options().conditions.iter().any(|own| wide.follows_from(own));
+    earlier.options().conditions.iter().all(holds)
 }
 
 /// Whether `taker` selects every tombstone that has the headers which `other` requires.
@@ -25,29 +26,40 @@ pub(crate) fn takes_tombstones_of<X: 'static>(
     other: &Arc<dyn Route<X>>,
 ) -> bool {
     let is_header = |condition: &Condition| matches!(condition, Condition::Header(..));
-    taker.conditions().iter().all(is_header) && hides(taker, other)
+    taker.options().conditions.iter().all(is_header) && hides(taker, other)
 }
 
 /// Combines the handlers of a topic. The first one whose conditions hold gets a record.
 pub(crate) fn combine<X: Send + 'static>(mut routes: Vec<Arc<dyn Route<X>>>) -> Arc<dyn Route<X>> {
-    if routes.len() == 1 && routes[0].conditions().is_empty() {
+    if routes.len() == 1 && routes[0].options().conditions.is_empty() {
         return routes.remove(0);
     }
 
     let mut conditions = Vec::new();
-    for condition in routes.iter().flat_map(|route| route.conditions()) {
+    for condition in routes.iter().flat_map(|route| &route.options().conditions) {
         condition.clone().add_to(&mut conditions);
     }
+
+    let steps = routes.iter().filter_map(|route| route.options().concurrency);
+    let options = RouteOptions {
+        concurrency: steps.reduce(usize::saturating_add),
+        parallel_keys: routes.first().and_then(|route| route.options().parallel_keys),
+        takes_batches: matches!(routes.as_slice(), [only] if only.options().takes_batches),
+        ..RouteOptions::default()
+    };
+
+    let permits = |count: usize| Semaphore::new(count.min(Semaphore::MAX_PERMITS));
     let branch = |route: Arc<dyn Route<X>>| Branch {
-        permits: route.concurrency().map(|count| Semaphore::new(count.min(Semaphore::MAX_PERMITS))),
+        permits: route.options().concurrency.map(permits),
         route,
     };
     let branches = routes.into_iter().map(branch).collect();
-    Arc::new(Router { branches, conditions: conditions.into() })
+    Arc::new(Router { branches, options, conditions: conditions.into() })
 }
 
 struct Router<X> {
     branches: Vec<Branch<X>>,
+    options: RouteOptions,
     /// Those of all branches, merged by header and field.
     conditions: Arc<[Condition]>,
 }
@@ -67,7 +79,8 @@ type Selection = Result<Option<usize>, String>;
 impl<X: Send + 'static> Router<X> {
     fn select(&self, record: &Delivery) -> Selection {
         for (at, branch) in self.branches.iter().enumerate() {
-            let mut results = branch.route.conditions().iter().map(|each| each.holds(record));
+            let mut results =
+                branch.route.options().conditions.iter().map(|each| each.holds(record));
             if results.find(|holds| *holds != Ok(true)).unwrap_or(Ok(true))? {
                 return Ok(Some(at));
             }
@@ -80,7 +93,7 @@ impl<X: Send + 'static> Router<X> {
         let near = Vec::from_iter(self.conditions.iter().filter(|all| nearly_holds(all, record)));
         let may_hold = |one: &Condition| near.iter().any(|all| all.follows_from(one));
 
-        let each = self.branches.iter().map(|branch| branch.route.conditions());
+        let each = self.branches.iter().map(|branch| branch.route.options().conditions.as_slice());
         let mut candidates = each.filter(|all| all.iter().all(may_hold));
         let nearly_met = candidates.find(|all| all.iter().all(|one| nearly_holds(one, record)));
         Unselected {
@@ -124,13 +137,8 @@ impl<X: Send + 'static> Route<X> for Router<X> {
         })
     }
 
-    fn concurrency(&self) -> Option<usize> {
-        let each = self.branches.iter().filter_map(|branch| branch.route.concurrency());
-        each.reduce(usize::saturating_add)
-    }
-
-    fn parallel_keys(&self) -> Option<usize> {
-        self.branches.first()?.route.parallel_keys()
+    fn options(&self) -> &RouteOptions {
+        &self.options
     }
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
@@ -142,10 +150,6 @@ impl<X: Send + 'static> Route<X> for Router<X> {
                 None => Ok(Arc::new(()) as Value),
             }
         })
-    }
-
-    fn takes_batches(&self) -> bool {
-        matches!(self.branches.as_slice(), [only] if only.route.takes_batches())
     }
 
     fn sharing(&self, entry: &Entry) -> &Sharing {

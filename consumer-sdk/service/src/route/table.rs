@@ -30,7 +30,7 @@ impl<X: Send + 'static> Routes<X> {
         for (text, route) in added {
             selectors.push(Selector::parse(text)?);
             ensure!(
-                route.concurrency() != Some(0),
+                route.options().concurrency != Some(0),
                 "topic {text}: the concurrency must be at least 1"
             );
 
@@ -54,7 +54,8 @@ impl<X: Send + 'static> Routes<X> {
     fn check_tombstones(&self) -> Result<()> {
         let all = || self.selectors.iter().zip(&self.handlers);
 
-        for (selector, handler) in all().filter(|(_, handler)| handler.accepts_tombstones()) {
+        for (selector, handler) in all().filter(|(_, handler)| handler.options().accepts_tombstones)
+        {
             let mut of_topic = all().filter(|(other, _)| other.includes(selector));
             ensure!(
                 of_topic.any(|(_, other)| router::takes_tombstones_of(other, handler)),
@@ -62,7 +63,7 @@ impl<X: Send + 'static> Routes<X> {
                  skipped; add a last handler for this topic without a condition on a field, which gets the \
                  tombstones and the remaining records, or skip tombstones by declaring a value that is not optional",
                 selector.as_str(),
-                conditions_text(handler.conditions())
+                conditions_text(&handler.options().conditions)
             );
         }
         Ok(())
@@ -76,10 +77,10 @@ impl<X: Send + 'static> Routes<X> {
             let of_topic = all().filter(|(other, _)| other.includes(selector));
             check_same_parallel_keys(topic, of_topic.map(|(_, other)| other))?;
 
-            let Some(count) = handler.parallel_keys() else { continue };
+            let Some(count) = handler.options().parallel_keys else { continue };
             ensure!(count > 0, "topic {topic}: parallel_keys must be at least 1");
             ensure!(
-                !handler.takes_batches(),
+                !handler.options().takes_batches,
                 "topic {topic}: a batch handler cannot have parallel_keys, because one call has the records of many keys; \
                  use a handler of single messages"
             );
@@ -94,7 +95,7 @@ impl<X: Send + 'static> Routes<X> {
 
     /// The greatest `parallel_keys` of any handler.
     pub(crate) fn parallel_keys_max(&self) -> Option<usize> {
-        self.handlers.iter().filter_map(|route| route.parallel_keys()).max()
+        self.handlers.iter().filter_map(|route| route.options().parallel_keys).max()
     }
 
     /// The topics that are given by name.
@@ -138,7 +139,8 @@ impl<X: Send + 'static> Routes<X> {
     /// The types of `topic` on which this service decides itself.
     pub(crate) fn types_of(&self, topic: &TopicName) -> Selection {
         let positions = select(&self.selectors, &self.outputs, topic).into_iter();
-        let mut each = Vec::from_iter(positions.map(|at| self.handlers[at].conditions().to_vec()));
+        let mut each =
+            Vec::from_iter(positions.map(|at| self.handlers[at].options().conditions.clone()));
 
         // Beside handlers with conditions, one without gets the unknown types. Alone, it is meant for every record.
         if each.iter().any(|all| !all.is_empty()) {
@@ -148,18 +150,18 @@ impl<X: Send + 'static> Routes<X> {
     }
 
     fn conditions(&self) -> impl Iterator<Item = (&str, &[Condition])> {
-        let conditions = self.handlers.iter().map(|route| route.conditions());
+        let conditions = self.handlers.iter().map(|route| route.options().conditions.as_slice());
         self.selectors.iter().map(Selector::as_str).zip(conditions)
     }
 
     /// The longest time that a call may take, where `default` is the service's deadline.
     pub(crate) fn deadline_max(&self, default: Duration) -> Duration {
-        let each = self.handlers.iter().map(|route| route.own_deadline().unwrap_or(default));
+        let each = self.handlers.iter().map(|route| route.options().deadline.unwrap_or(default));
         each.max().unwrap_or(default)
     }
 
     pub(crate) fn has_before_step(&self) -> bool {
-        self.handlers.iter().any(|route| route.concurrency().is_some())
+        self.handlers.iter().any(|route| route.options().concurrency.is_some())
     }
 
     /// The positions of the handlers that can get a record of `topic`, in the order in which they are tried.
@@ -192,7 +194,7 @@ pub(crate) fn check_same_parallel_keys<'a, X: 'static>(
     handlers: impl Iterator<Item = &'a Arc<dyn Route<X>>>,
 ) -> Result<()> {
     ensure!(
-        BTreeSet::from_iter(handlers.map(|route| route.parallel_keys())).len() <= 1,
+        BTreeSet::from_iter(handlers.map(|route| route.options().parallel_keys)).len() <= 1,
         "topic {topic}: all of its handlers must have the same parallel_keys, because the records of a key stay in order \
          across them"
     );

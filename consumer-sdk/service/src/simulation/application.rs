@@ -16,7 +16,7 @@ use super::locks::Mode;
 use crate::gauge::Gauge;
 use crate::route::delivery::Delivery;
 use crate::route::sharing::Sharing;
-use crate::route::{Entry, Route, Value};
+use crate::route::{Entry, Route, RouteOptions, Value};
 use crate::{pause, reject, retry_after};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,8 +73,7 @@ pub(super) struct Application {
     /// The running calls of the process's handlers.
     pub(super) running: Arc<Gauge>,
     pub(super) kinds: Kinds,
-    pub(super) concurrency: Option<usize>,
-    pub(super) parallel_keys: Option<usize>,
+    pub(super) options: RouteOptions,
     pub(super) sharing: Sharing,
     pub(super) started: Instant,
 }
@@ -120,12 +119,8 @@ impl Route<Tx> for Application {
         Box::pin(ready(values.collect()))
     }
 
-    fn concurrency(&self) -> Option<usize> {
-        self.concurrency
-    }
-
-    fn parallel_keys(&self) -> Option<usize> {
-        self.parallel_keys
+    fn options(&self) -> &RouteOptions {
+        &self.options
     }
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
@@ -150,10 +145,6 @@ impl Route<Tx> for Application {
             }
             valid_if(kind != Kind::RejectedBefore)
         })
-    }
-
-    fn takes_batches(&self) -> bool {
-        self.sharing.takes_batches()
     }
 
     fn sharing(&self, _entry: &Entry) -> &Sharing {

@@ -24,9 +24,9 @@ use super::driver::{Pool, Tx};
 use super::markers::ranges;
 use crate::home::{Home, placeholder};
 use crate::homes::combined::Combined;
-use crate::route::Route;
 use crate::route::sharing::Sharing;
 use crate::route::table::Routes;
+use crate::route::{Route, RouteOptions};
 use crate::settings::Settings;
 use crate::turns::Turn;
 use crate::worker::fetch::offer;
@@ -151,14 +151,20 @@ impl World {
                  }| {
                     let shares = shares || Protection::OwnTransaction.is_removed();
                     let sharing = Sharing::new(Some(shares), takes_batches, &settings);
+                    let parallel_keys = parallel_keys.get(process).copied();
+                    let options = RouteOptions {
+                        concurrency,
+                        parallel_keys,
+                        takes_batches,
+                        ..RouteOptions::default()
+                    };
                     (
                         name.to_owned(),
                         Arc::new(Application {
                             steps: Arc::clone(&steps),
                             running: Arc::clone(&running),
                             kinds,
-                            concurrency,
-                            parallel_keys: parallel_keys.get(process).copied(),
+                            options,
                             sharing,
                             started: Instant::now(),
                         }) as Arc<dyn Route<Tx>>,

@@ -21,11 +21,10 @@ use super::Report;
 use super::rounds::Overlap;
 use crate::gauge::Gauge;
 use crate::home::{Claim, Home, Transaction, claim};
-use crate::route::condition::Condition;
 use crate::route::delivery::Delivery;
 use crate::route::rejection::describe;
 use crate::route::sharing::Sharing;
-use crate::route::{Entry, Route, Value};
+use crate::route::{Entry, Route, RouteOptions, Value};
 use crate::stored::letter_table::LetterTable;
 use crate::stored::records::{DeadLetter, DeferredRecord};
 use crate::worker::{Context, Owner, Worker};
@@ -65,30 +64,14 @@ impl<X: Transaction> Route<X> for Observed<X> {
         self.route.decode(records)
     }
 
-    fn conditions(&self) -> &[Condition] {
-        self.route.conditions()
-    }
-
-    fn accepts_tombstones(&self) -> bool {
-        self.route.accepts_tombstones()
-    }
-
-    fn concurrency(&self) -> Option<usize> {
-        self.route.concurrency()
-    }
-
-    fn parallel_keys(&self) -> Option<usize> {
-        self.route.parallel_keys()
+    fn options(&self) -> &RouteOptions {
+        self.route.options()
     }
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
         self.observer.before_calls.fetch_add(1, Ordering::Relaxed);
         self.observer.entered.notify_waiters();
         self.route.before(entry)
-    }
-
-    fn takes_batches(&self) -> bool {
-        self.route.takes_batches()
     }
 
     fn sharing(&self, entry: &Entry) -> &Sharing {
@@ -124,7 +107,7 @@ impl<X: Transaction> Route<X> for Observed<X> {
             if tx.usage().has_queued {
                 sharing.note_queue(&topic);
             }
-            if sharing.is_shared() && !self.route.takes_batches() {
+            if sharing.is_shared() && !self.route.options().takes_batches {
                 self.observer.sharing_topics.lock().insert(topic.to_string());
             }
             tx.finish(handled).await?;

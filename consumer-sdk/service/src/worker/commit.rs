@@ -137,7 +137,7 @@ impl<X: Transaction> Owner<'_, X> {
                     // A call for each record would flood a store that has just failed. The consumer's ramp finds a bad one.
                     let first = &items[0];
                     let next = if run.has_several_calls() { first.record().next() } else { next };
-                    let takes_batches = self.topic.route.takes_batches();
+                    let takes_batches = self.topic.route.options().takes_batches;
                     let end = if takes_batches { first.record().next() } else { next };
                     let is_named = cutter.met_outage(count, end) || first.record().is_trial();
                     self.keep(cutter);

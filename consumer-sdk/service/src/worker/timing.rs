@@ -18,7 +18,7 @@ use crate::home::Transaction;
 use crate::route::delivery::Delivery;
 use crate::route::rejection::Fate;
 use crate::route::sharing::Sharing;
-use crate::route::{Entry, Item, Route, Value};
+use crate::route::{Entry, Item, Route, RouteOptions, Value};
 use crate::run::Run;
 
 /// A record that keeps being postponed counts once in this time, so that one record's quick retries blame no release.
@@ -141,12 +141,8 @@ impl<X: Transaction> Route<X> for Timed<X> {
         self.route.decode(records)
     }
 
-    fn concurrency(&self) -> Option<usize> {
-        self.route.concurrency()
-    }
-
-    fn parallel_keys(&self) -> Option<usize> {
-        self.route.parallel_keys()
+    fn options(&self) -> &RouteOptions {
+        self.route.options()
     }
 
     fn before(&self, entry: &Entry) -> BoxFuture<'_, Result<Value, BoxError>> {
@@ -160,10 +156,6 @@ impl<X: Transaction> Route<X> for Timed<X> {
             self.timing.add(partition, spent);
             Ok(value)
         })
-    }
-
-    fn takes_batches(&self) -> bool {
-        self.route.takes_batches()
     }
 
     fn sharing(&self, entry: &Entry) -> &Sharing {

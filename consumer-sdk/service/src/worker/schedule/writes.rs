@@ -78,7 +78,7 @@ impl<'a, 'w, X: Transaction> Scheduler<'a, 'w, X> {
         let has_waited = now - *self.batch_since.get_or_insert(now) >= BATCH_WAIT_MAX;
         let may_grow = self.attempt_count > 0 || self.window.has_ready();
         let may_wait =
-            self.context.topic.route.takes_batches() && may_grow && !has_waited && !is_last;
+            self.context.topic.route.options().takes_batches && may_grow && !has_waited && !is_last;
 
         let ids = self.window.committable(count_max);
         if may_wait && ids.len() < count_max {

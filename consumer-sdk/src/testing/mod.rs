@@ -8,16 +8,14 @@ mod coordinator;
 mod drill;
 mod memory;
 
-use tenure_model::{
-    Clock, Epoch, GroupId, Index, MemberId, Partition, PartitionIndex, Tick, TopicId, TopicName,
-};
+use tenure_model::{Clock, Epoch, Tick};
 use tokio::time::Instant;
 
 pub use self::coordinator::MemoryCoordinator;
 pub use self::drill::{Drill, DrillReport, Fault, STOPS_MAX};
 pub use self::memory::{MemoryRow, MemorySink, MemorySource, MemoryWriter};
-use crate::grant::{Grant, GrantToken, Resource};
-use crate::lease::Lease;
+use crate::grant::Grant;
+use crate::sink::conformance::grants;
 
 /// The Tokio runtime's clock, which follows paused and advanced time. Create it within the runtime.
 #[derive(Clone, Copy, Debug)]
@@ -53,22 +51,5 @@ impl Clock for RuntimeClock {
 /// If `epoch` is out of range.
 #[must_use]
 pub fn grant_for_tests(epoch: u64) -> Grant {
-    let topic = TopicName::new("t").expect("a name");
-    let partition = Partition {
-        topic_id: TopicId::of_name(&topic),
-        index: PartitionIndex::new(0).expect("an index"),
-    };
-    let group = GroupId::new("g").expect("a name");
-    Grant {
-        resource: Resource::of_partition(&group, partition),
-        group,
-        member: MemberId::new("m").expect("a name"),
-        topic,
-        partition,
-        epoch: Epoch::new(epoch).expect("an epoch"),
-        handoff: Index(epoch),
-        home_initialised: false,
-        token: GrantToken::default(),
-        lease: Lease::endless(),
-    }
+    grants::of_partition("g", "t", "m", 0, Epoch::new(epoch).expect("an epoch"))
 }

@@ -15,8 +15,19 @@ use crate::lease::Lease;
 /// If `member` is not a valid name.
 #[must_use]
 pub fn grant(member: &str, index: u32, epoch: Epoch) -> Grant {
-    let topic = TopicName::new("conformance").expect("the name is one");
-    let group = GroupId::new("conformance").expect("the name is one");
+    of_partition("conformance", "conformance", member, index, epoch)
+}
+
+/// The same for any group and topic.
+pub(crate) fn of_partition(
+    group: &str,
+    topic: &str,
+    member: &str,
+    index: u32,
+    epoch: Epoch,
+) -> Grant {
+    let topic = TopicName::new(topic).expect("tests name topics");
+    let group = GroupId::new(group).expect("tests name groups");
     let partition = Partition {
         topic_id: TopicId::of_name(&topic),
         index: PartitionIndex::new(index).expect("tests use low indexes"),

@@ -10,7 +10,7 @@ mod checks;
 mod contention;
 mod cut_off;
 mod failures;
-mod grants;
+pub(crate) mod grants;
 mod hammer;
 mod pauses;
 mod report;

@@ -82,15 +82,12 @@ pub trait Adapter: Clone + Send + Sync + 'static {
         async { None }
     }
 
-    /// Whether the library is known to have left the transaction.
+    /// Runs whenever a handler borrows the transaction mutably. If the library is known to have left the transaction, it
+    /// ends the session and returns true.
     #[doc(hidden)]
-    fn has_left(_transaction: &Self::Transaction) -> bool {
+    fn end_if_left(_transaction: &mut Self::Transaction) -> bool {
         false
     }
-
-    /// Runs whenever a handler borrows the transaction mutably.
-    #[doc(hidden)]
-    fn before_use(_transaction: &mut Self::Transaction) {}
 }
 
 /// The fields of an error that PostgreSQL has sent.

@@ -189,11 +189,9 @@ impl<A: Adapter> OpenTransaction<A> {
     /// The library's transaction and the watch, for a statement that Tenure sends on behalf of a handler.
     pub fn for_statement(&mut self) -> (&mut A::Transaction, &Watch) {
         let transaction = self.transaction.as_mut().expect(IS_OPEN);
-        if A::has_left(transaction) {
+        if A::end_if_left(transaction) {
             self.watch.note_end();
         }
-
-        A::before_use(transaction);
         (transaction, &self.watch)
     }
 

@@ -107,15 +107,13 @@ macro_rules! adapter {
                 rows.ok()?.first()?.try_get(0).ok()
             }
 
-            fn has_left(transaction: &Self::Transaction) -> bool {
-                !transaction.is_in_transaction()
-            }
-
-            fn before_use(transaction: &mut Self::Transaction) {
-                if Self::has_left(transaction) {
+            fn end_if_left(transaction: &mut Self::Transaction) -> bool {
+                let has_left = !transaction.is_in_transaction();
+                if has_left {
                     // Only this method queues a statement before it first waits.
                     drop(transaction.begin_with(end_unfenced_session()).now_or_never());
                 }
+                has_left
             }
         }
     };

@@ -74,6 +74,7 @@ pub(super) async fn serve(
             control,
             abort: Notify::new(),
             first_wait: std::sync::Once::new(),
+            end_before_wait: std::sync::OnceLock::new(),
             journal: Mutex::default(),
             log: Mutex::default(),
             source_error: Mutex::default(),

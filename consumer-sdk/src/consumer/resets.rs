@@ -52,7 +52,11 @@ impl Scope {
             let error = "the home has no offset and the reset policy is none: `tenure offsets reset` sets one";
             return Err(StepError::Frozen { error: error.to_owned() });
         }
-        Ok(parts.source.start(topic, *partition, policy).await?)
+
+        match self.end_before_wait.get() {
+            Some(end) if policy == ResetPolicy::Latest => Ok(*end),
+            Some(_) | None => Ok(parts.source.start(topic, *partition, policy).await?),
+        }
     }
 
     /// Where this process was in the partition, if the coordinator was restored since it first joined.

@@ -1,8 +1,9 @@
 //! The state of one grant that its driver, its steps and its input share.
 
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, OnceLock};
 
 use parking_lot::Mutex;
+use tenure_model::NextOffset;
 use tokio::sync::Notify;
 
 use super::control::Control;
@@ -26,6 +27,8 @@ pub(super) struct Scope {
     pub(super) abort: Notify,
     /// The grant has started to wait for the predecessor.
     pub(super) first_wait: Once,
+    /// The end of the log at that time, if the policy `latest` may apply to the partition.
+    pub(super) end_before_wait: OnceLock<NextOffset>,
     /// Of the current run, or of the one that is being acquired.
     pub(super) journal: Mutex<Arc<Journal>>,
     pub(super) log: Mutex<LogState>,

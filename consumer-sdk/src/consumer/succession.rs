@@ -8,6 +8,7 @@ use super::scope::Scope;
 use super::tools::Tools;
 use crate::partition::{HandlerEnd, StepError};
 use crate::sink::BoxError;
+use crate::source::ResetPolicy;
 
 /// Pause between the predecessor's return and the next acquire.
 const RETURN_PAUSE: Duration = Duration::from_secs(1);
@@ -22,8 +23,13 @@ impl Scope {
         let Some(predecessor) = &self.running.parts.predecessor else { return Ok(home) };
         let waiting = |reason| self.wait_for_predecessor(&reason);
 
+        let final_offset = predecessor.final_offset(&self.grant, home).await;
+        if final_offset.is_err() && home.is_none() {
+            self.note_end().await?;
+        }
+
         // An operator's reset takes precedence.
-        if let Some(to) = predecessor.final_offset(&self.grant, home).await.map_err(waiting)?
+        if let Some(to) = final_offset.map_err(waiting)?
             && home.or_else(|| self.position_before_restore()).is_none_or(|known| known < to)
             && tools.reset.is_none()
         {
@@ -39,6 +45,17 @@ impl Scope {
 
         predecessor.take_over(&self.grant, home).await.map_err(waiting)?;
         Ok(home)
+    }
+
+    /// The predecessor may have no offset here. A later end would then skip the records that arrive during the wait.
+    async fn note_end(&self) -> Result<(), StepError> {
+        let (parts, grant) = (&self.running.parts, &self.grant);
+        if parts.settings.reset == ResetPolicy::Latest && self.end_before_wait.get().is_none() {
+            let end =
+                parts.source.start(&grant.topic, grant.partition, ResetPolicy::Latest).await?;
+            self.end_before_wait.get_or_init(|| end);
+        }
+        Ok(())
     }
 
     fn wait_for_predecessor(&self, reason: &BoxError) -> StepError {

@@ -106,6 +106,22 @@ fn group_succeeds_the_kafka_group_of_its_name_unless_it_declines() {
 }
 
 #[test]
+fn latest_skips_no_record_that_arrives_while_the_service_waits_for_its_predecessor() {
+    let Some(pipeline) = bills_pipeline(2) else { return };
+    pipeline.produce(0, &["1", "2"]);
+    pipeline.produce(1, &["10"]);
+    drop(commit_two_records(&pipeline));
+
+    let variables = [("TENURE_RESET_POLICY", "latest"), ("TENURE_SETTLING_PERIOD", "10s")];
+    let _running = billing(&pipeline, &pipeline.name, &variables);
+    let partitions = || pipeline.cluster.describe(&pipeline.name).unwrap_or_default().partitions;
+    eventually(partitions, |all| all.iter().filter(|one| one.acquired).count() == 2);
+    pipeline.produce(1, &["20"]);
+
+    pipeline.db.reaches(BILLS, "20");
+}
+
+#[test]
 fn offsets_that_were_taken_over_are_no_predecessor_and_a_group_id_is_not_shared() {
     let Some(mut pipeline) = bills_pipeline(1) else { return };
     pipeline.auditor = None;

@@ -201,6 +201,20 @@ fn renamed_group_waits_until_it_gets_offsets_or_a_reset_policy() {
 }
 
 #[test]
+fn renamed_group_does_not_succeed_the_kafka_group_that_it_has_taken_over() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    pipeline.produce(0, &["1", "2", "3"]);
+    drop(commit_two_records(&pipeline));
+    let variables = [("TENURE_SUCCEEDS", &*pipeline.name), SETTLES_SOON];
+    let old = billing(&pipeline, &pipeline.name, &variables);
+    pipeline.db.reaches(BILLS, "3");
+    old.stop();
+
+    let error = billing(&pipeline, &format!("{}-new", pipeline.name), &variables).error();
+    assert!(error.contains("has taken over") && error.contains("Rename a group"), "{error}");
+}
+
+#[test]
 fn new_group_does_not_wait_for_one_that_reads_the_topic_in_its_process() {
     let Some(mut pipeline) = bills_pipeline(1) else { return };
     pipeline.auditor = None;

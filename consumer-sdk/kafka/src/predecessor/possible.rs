@@ -124,7 +124,7 @@ impl PossiblePredecessor {
             }
             // Its members may have processed records without a commit so far.
             Presence::Active => true,
-            Presence::Empty => self.has_own_offsets(&grant.topic).await?,
+            Presence::Empty => self.read_marks(&grant.topic).await?.contains(&false),
         };
 
         if has_position {
@@ -134,8 +134,22 @@ impl PossiblePredecessor {
         Ok(has_position)
     }
 
-    /// Whether the group's consumers have committed an offset in `topic` that Tenure has neither taken over nor mirrored.
-    async fn has_own_offsets(&self, topic: &TopicName) -> Result<bool, String> {
+    /// Whether the group has offsets in `topic`, and Tenure has written all of them.
+    ///
+    /// # Errors
+    ///
+    /// Why the brokers have not responded.
+    pub async fn was_taken_over(&self, topic: &TopicName) -> Result<bool, String> {
+        if self.presence().await? != Presence::Empty {
+            return Ok(false);
+        }
+
+        let marks = self.read_marks(topic).await?;
+        Ok(!marks.is_empty() && !marks.contains(&false))
+    }
+
+    /// For each of the group's offsets in `topic`, whether Tenure has taken it over or mirrored it.
+    async fn read_marks(&self, topic: &TopicName) -> Result<Vec<bool>, String> {
         let predecessor = self.predecessor.get().expect("the group was found");
         let found = self.source.topics(std::slice::from_ref(topic)).await;
         let info = found.map_err(|error| error.to_string())?.pop();
@@ -143,7 +157,7 @@ impl PossiblePredecessor {
 
         let partitions = (0..info.partition_count).map(move |index| (info.topic.clone(), index));
         let commits = call(&predecessor.group, |group| group.read(partitions)).await?;
-        Ok(commits.values().any(|(_, metadata)| !metadata.starts_with(MIRROR_METADATA)))
+        Ok(commits.values().map(|(_, metadata)| metadata.starts_with(MIRROR_METADATA)).collect())
     }
 
     fn inherited(&self) -> MutexGuard<'_, BTreeSet<Partition>> {

@@ -2,7 +2,7 @@
 //!
 //! | Situation                                                     | Start                                      |
 //! |---------------------------------------------------------------|--------------------------------------------|
-//! | A predecessor is named                                        | At its offsets                             |
+//! | A predecessor is named                                        | At its offsets, unless they are outdated   |
 //! | The database has only other groups' offsets for the topic     | Waits, unless the reset policy was chosen  |
 //! | The Kafka group of `group.id`, or of the service's name, read | At its offsets, unless that was declined   |
 //! | Otherwise                                                     | At the reset policy                        |
@@ -88,15 +88,26 @@ pub(crate) async fn decide<H: Home>(
     if settings.local {
         return Ok(builder);
     }
+    let readers = find_readers(database, &**source, topics, settings).await?;
+    let waiting = waiting_topics(&readers, settings);
+
     if let Some(name) = settings.succeeds.as_ref().filter(|name| *name != NO_PREDECESSOR) {
+        let named = PossiblePredecessor::new(
+            &settings.kafka,
+            name,
+            Duration::ZERO,
+            Arc::clone(source),
+            [].into(),
+        );
+        for topic in waiting.keys() {
+            retry("Kafka", settings, || check_is_current(&named, name, topic)).await?;
+        }
+
         let predecessor = KafkaPredecessor::new(KafkaGroup::new(&settings.kafka, name)?);
         return Ok(
             builder.succeeds(Arc::new(predecessor.settling_period(settings.settling_period)))
         );
     }
-
-    let readers = find_readers(database, &**source, topics, settings).await?;
-    let waiting = waiting_topics(&readers, settings);
 
     if is_kafka && settings.succeeds.is_none() {
         let predecessor = Arc::new(PossiblePredecessor::new(
@@ -163,6 +174,26 @@ fn waiting_topics(readers: &Readers, settings: &Settings) -> BTreeMap<TopicName,
         waiting.insert(topic.clone(), reason);
     }
     waiting
+}
+
+/// A renamed group may still name the Kafka group that it took over long ago, under its former name.
+async fn check_is_current(
+    predecessor: &PossiblePredecessor,
+    name: &str,
+    topic: &TopicName,
+) -> Result<(), Problem> {
+    match predecessor.was_taken_over(topic).await {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(Problem::new(
+            Kind::Invalid,
+            format!(
+                "another group has taken over the Kafka group {name}, and may have read {topic} further: after a \
+                 rename, see \"Rename a group\" in docs/operate/groups.md; to start at the offsets of {name} \
+                 regardless, set TENURE_RESET_POLICY"
+            ),
+        )),
+        Err(cause) => Err(Problem::new(Kind::Unreachable, cause)),
+    }
 }
 
 /// Fails if a new group cannot take over the offsets of its `group.id`.

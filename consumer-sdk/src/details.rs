@@ -42,7 +42,9 @@ static PHRASES: LazyLock<Regex> = LazyLock::new(|| {
         "no such (table|column): NAME|database is locked",
         // Other servers.
         "(?i-u:connection (refused|reset|closed)|timed out|(client|server) error|schema not found)",
-        r"status (code )?[45][0-9]{2}(?-u:\b)",
+        r"(status|status code|HTTP Error) [45][0-9]{2}(?-u:\b)",
+        r"(?-u:\b)[45][0-9]{2} (Client Error|Server Error|Bad (Request|Gateway)|Unauthorized|Forbidden|Not Found)",
+        r"(?-u:\b)[45][0-9]{2} (Too Many Requests|Internal Server Error|Service Unavailable|Gateway Time-?out)",
         // Decoders.
         "(missing|duplicate) field `NAME`|invalid (type|value|length)|unknown (variant|field)",
         "Cannot deserialize value of type `NAME`|Unrecognized (field|token)|magic byte",
@@ -180,6 +182,8 @@ mod tests {
                 "cannot decode JSON: unknown variant, at line 1 column 16",
             ),
             ("HttpError; details: status 500 from https://h/4111", "HttpError: status 500"),
+            ("E; details: 429 Client Error: slow for url: /4111", "E: 429 Client Error"),
+            ("E; details: HTTP Error 503: 4111", "E: HTTP Error 503"),
         ] {
             assert_eq!(remove(text).unwrap(), expected);
         }

@@ -278,6 +278,10 @@ impl Reset<'_> {
 
         let has_database = may_have_rows(before);
         let is_passed = planned.iter().all(|one| one.at == one.offset);
+        let is_ahead = planned.iter().any(|one| match (one.at, one.to) {
+            (Some(at), Some(OffsetTarget::Past(record))) => at < record.get(),
+            _ => false,
+        });
         let would_keep = skip::would_keep(before, has_database);
         let mut head = self.json(response, &effect);
         if self.is_skip() {
@@ -303,6 +307,8 @@ impl Reset<'_> {
             }
             if self.is_skip() && is_passed {
                 line("no record would be skipped: the partition has passed that offset");
+            } else if is_ahead {
+                line("the skip would be refused: it takes only the oldest unfinished record, at the partition's offset");
             } else if self.is_skip() {
                 line(skip::preview(would_keep, has_database));
             } else if self.targets.is_empty() && has_database {

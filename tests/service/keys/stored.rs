@@ -58,3 +58,18 @@ fn record_that_is_deferred_rejected_or_skipped_beside_a_stuck_key_is_finished() 
         [vec![1], vec![1, 2], vec![1]]
     );
 }
+
+#[test]
+fn ten_rejections_of_a_key_become_letters_with_one_call_each() {
+    let values = Vec::from_iter(-10..0);
+    let Some(pipeline) = pipeline_with(&Vec::from_iter(values.iter().map(|cents| ("a", *cents))))
+    else {
+        return;
+    };
+    let calls = Calls::default();
+    let _running =
+        start(pipeline.service(&[]).with_state(calls.clone()).on(parallel(&pipeline), decide));
+
+    pipeline.db.reaches("SELECT next_offset FROM tenure_fence", "10");
+    assert_eq!(calls.values(), values);
+}

@@ -157,6 +157,11 @@ impl Cutter {
         self.streak = streak;
     }
 
+    /// A dead letter that was counted in advance has not been stored.
+    pub(crate) const fn uncount_letter(&mut self) {
+        self.streak = self.streak.saturating_sub(1);
+    }
+
     /// The offset has moved without a record.
     pub(crate) const fn passed(&mut self, next: NextOffset) {
         self.committed = next;

@@ -132,6 +132,10 @@ impl<X: Transaction> Attempts<'_, X> {
                 return Outcome::Finished;
             };
 
+            if is_rejected(&item) == Some(true) {
+                self.cutter.lock().uncount_letter();
+            }
+
             let named = |error| HandlerError::failed_at(item.record(), error).into();
             return match context.failure_of(error, items, &calls, &recorder) {
                 Failure::Settled(fate) => {

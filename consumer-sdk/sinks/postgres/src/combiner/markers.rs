@@ -1,6 +1,7 @@
 //! Runs the transactions of parallel keys, and keeps their markers. Not part of the public API.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures::FutureExt;
 use tenure_sdk::finished::{Checkpoint, Marker, StoredMarkers};
@@ -19,6 +20,9 @@ use crate::statements::{Holder, Lock, Move, Statements};
 
 const NOT_INSTALLED: &str = "the functions or the trigger of parallel keys are missing or outdated, or this role may not \
     use them; have an administrator run the output of `tenure sink sql postgres --parallel-keys`";
+
+/// The pauses for which a call waits until the previous transaction of its record has been rolled back.
+const ROLLBACK_PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(300)];
 
 #[doc(hidden)]
 impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
@@ -64,9 +68,18 @@ impl<D: Driver, T: Send + Sync + 'static> Combiner<D, T> {
         let ticket = part.ticket.take().expect("a service takes the ticket of each call");
         let write =
             Write { grant: grant.clone(), sequence: marker.sequence, next: marker.offset, part };
-        let Err(error) = self.writes.run_marked(&write, &marker, last, &ticket).boxed().await
-        else {
-            return Ok(());
+        let mut pauses = ROLLBACK_PAUSES.into_iter();
+        let error = loop {
+            let Err(error) = self.writes.run_marked(&write, &marker, last, &ticket).boxed().await
+            else {
+                return Ok(());
+            };
+
+            // The letter of a rejected record can overtake the rollback of its call, on another connection.
+            match (refusal_of(&error), pauses.next()) {
+                (Some(MarkerRefusal::OpenCall), Some(pause)) => tokio::time::sleep(pause).await,
+                _ => break error,
+            }
         };
 
         match (refusal_of(&error), error) {

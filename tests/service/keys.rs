@@ -1,5 +1,6 @@
 //! Parallel keys, and the scheduler that they share with `before` steps. `contract/keys` has each driver and language.
 
+mod balance;
 mod drill;
 mod pauses;
 mod startup;

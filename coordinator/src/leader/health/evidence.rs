@@ -164,6 +164,13 @@ impl Evidence {
             judgement.behind.extend(member.pace.is_behind.then(|| name.clone()));
         }
 
+        // One customer's endpoint is down for every member. The other keys of its partition must still be balanced.
+        for (partition, failure) in self.members.values().flat_map(|member| &member.failures) {
+            if failure.blocks_only_its_key && self.stalls.is_shared(*partition) {
+                judgement.failing.remove(partition);
+            }
+        }
+
         self.judge_turns(&mut judgement, group, now);
         judgement
     }

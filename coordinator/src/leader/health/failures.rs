@@ -25,6 +25,8 @@ pub(super) struct Failure {
     pub(super) is_sample: bool,
     /// It is a sample, or the record would exceed the limit of dead letters in a row.
     pub(super) is_rejection: bool,
+    /// Later records have finished, and the window has room for more.
+    pub(super) blocks_only_its_key: bool,
 }
 
 impl Failure {
@@ -97,5 +99,7 @@ fn next(
         record: record.or(known.and_then(|known| known.record)),
         is_sample,
         is_rejection: is_sample || held.error.contains(STREAK_ERROR),
+        blocks_only_its_key: held.progress() > held.offset()
+            && held.window.as_ref().is_some_and(|window| !window.is_full),
     })
 }

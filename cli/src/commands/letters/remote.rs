@@ -18,6 +18,8 @@ use crate::render::shown;
 const CONNECT_MS_MAX: u64 = 20_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
+const TIMED_OUT: &str = "no response within --timeout-ms, so the request stops where it is; `tenure why` reports a call that hangs";
+
 pub(super) struct Remote {
     cluster: Cluster,
     group: String,
@@ -99,7 +101,7 @@ impl Remote {
             let status = match timeout_at(deadline, method(&mut client, request.clone())).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => status,
-                Err(_elapsed) => Status::deadline_exceeded("no response within --timeout-ms"),
+                Err(_elapsed) => Status::deadline_exceeded(TIMED_OUT),
             };
 
             let error = error_of_status(&status);

@@ -12,7 +12,6 @@ use tenure_sdk::sink::rows::{fence_row, text};
 use tenure_sdk::sink::{BoxError, SinkError};
 use tenure_sink_postgres::sql::identifier;
 
-use super::missing::FENCE_DEFAULT;
 use super::retry::{Kind, Problem, retry};
 use crate::dialect::Dialect;
 use crate::home::Home;
@@ -62,7 +61,7 @@ pub(crate) async fn read_fences(
     database: &impl Home,
     group: &GroupId,
 ) -> Result<Fences, SinkError> {
-    let table = database.fence_sql().map_or(FENCE_DEFAULT.to_owned(), |(table, _)| table);
+    let table = database.fence_table();
     // A group's name needs no escaping.
     let query = format!(
         "SELECT epoch, holder, next_offset, sequence, displaced, resource FROM {table} \

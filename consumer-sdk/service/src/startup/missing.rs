@@ -20,7 +20,7 @@ pub(super) struct Missing {
 impl Missing {
     /// Call this before the installation.
     pub(super) async fn find(database: &impl Home, group: &GroupId) -> Self {
-        let fence = database.fence_sql().map_or_else(|| FENCE_DEFAULT.into(), |(table, _)| table);
+        let fence = database.fence_table();
         let leader_epochs = format!("{fence}_leader_epoch");
 
         let candidates = if has_rows(database, &fence).await == Some(true) {

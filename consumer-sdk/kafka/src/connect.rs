@@ -232,6 +232,8 @@ fn is_expected(facility: &str, message: &str) -> bool {
         "GETPID" => ["Not coordinator", "load in progress", "another concurrent operation"]
             .iter()
             .any(|cause| message.contains(cause)),
+        // A client that is closed during a login, as after a short lookup, reports the end of its own connection.
+        "FAIL" => message.contains("Broker transport failure") && message.contains("state DOWN"),
         _ => false,
     }
 }

@@ -70,6 +70,7 @@ fn ten_rejections_of_a_key_become_letters_with_one_call_each() {
     let _running =
         start(pipeline.service(&[]).with_state(calls.clone()).on(parallel(&pipeline), decide));
 
+    calls.wait_for(-1, 1);
     pipeline.db.reaches("SELECT next_offset FROM tenure_fence", "10");
     assert_eq!(calls.values(), values);
 }

@@ -123,10 +123,7 @@ impl Known<'_> {
 
         // A renamed group waits for its offsets, and would handle every old record again from the earliest.
         if !found.home_initialised && found.committed.is_none() {
-            let reset = self.command("offsets reset", None, " --to PLACE --reason TEXT");
-            return format!(
-                "decide where the group starts\n{reset} sets its offsets, and `earliest` includes what an earlier group has handled"
-            );
+            return "decide where the group starts, and set its offsets or a reset policy\n`earliest` includes what an earlier group has handled".to_owned();
         }
 
         let reset = self.change("offsets reset", Some(name), &[("--to", "earliest")]);

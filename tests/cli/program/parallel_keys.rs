@@ -103,7 +103,7 @@ impl Shop {
         shop
     }
 
-    /// A member that applies resets, and commits nothing.
+    /// A member that applies resets, and commits nothing. At the first record, it reports the stuck key like a service.
     fn start_member(&self) -> Member {
         let addresses = vec![self.dev.address.clone()];
         let consumer =
@@ -113,7 +113,20 @@ impl Shop {
             &self.runtime,
             consumer.lease(LEASE),
             async |owned: Owned<CoordinatorOffsets>| {
+                let resume = owned.resume();
+                let is_stuck =
+                    resume == NextOffset::ZERO && owned.grant().partition.index.get() == 0;
                 let (mut input, _offsets) = owned.split();
+                if is_stuck {
+                    let end =
+                        NextOffset::new(FINISHED_COUNT + u64::from(UNFINISHED_COUNT)).unwrap();
+                    input.report_window(
+                        paused_at(resume, end).window.map(|window| *window),
+                        None,
+                        0,
+                    );
+                }
+
                 while input.next_batch(&Limits::DEFAULT).await.is_some() {}
                 Ok(())
             },
@@ -216,7 +229,7 @@ fn skip_keeps_finished_records_and_a_backward_reset_and_its_undo_report_that_the
 fn replay_fails_if_the_stuck_record_is_the_first_of_the_log() {
     let shop = Shop::after_owner(0, |_| {});
     let member = shop.start_member();
-    until("the new owner", || shop.offsets()["member"] != "");
+    until("the new owner", || shop.text("why billing").contains("endpoint is down"));
 
     let replay = shop.text("replay billing --member bad --reason test --timeout-ms 60000");
     assert!(replay.contains("finished beyond it are not reprocessed"), "{replay}");

@@ -71,9 +71,10 @@ class RolloutTest extends World {
 
     awaitOwners(2);
 
-    // The first failures only start the samples.
+    // The first failures only start the samples. The verdict names the last trial, which may be
+    // that of a sample or of a failure.
     var sentCount = 2 * ORDERS.length;
-    while (!halt(bad).contains("it rejected or deferred")) {
+    while (!halt(bad).matches(".*(it rejected or deferred|, which failed on ).*")) {
       assertThat(sentCount).as("records without a verdict").isLessThan(400);
       sendTo(0, "order");
       sendTo(1, "order");

@@ -156,6 +156,17 @@ fn restart_of_the_only_old_pod_does_not_end_a_halt() {
 }
 
 #[test]
+fn restart_of_the_only_old_pod_before_a_verdict_lets_no_bad_release_pass() {
+    let runs = play(&[Release::Fails, Release::Misspells], 20, |script, rollout| {
+        *script = Script { twist: Twist::Restart, member_count: 1, victim: 0, ..*script };
+        // The new pod starts after 188 s.
+        let event_ms = 189_000 + rollout.seed % 10_000;
+        *rollout = Rollout { noise: Noise::Calm, affected: 1_000, event_ms, ..*rollout };
+    });
+    at_most(0, "completed", &runs, |facts| !facts.is_late);
+}
+
+#[test]
 fn release_that_awaits_a_misspelled_topic_stops_no_old_pod() {
     let runs = play(&[Release::Misspells], 20, |script, _| script.twist = Twist::Nothing);
     for (script, facts) in runs {

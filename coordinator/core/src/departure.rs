@@ -52,7 +52,8 @@ impl Group {
         self.recent_departures(now).filter(|departure| departure.is_lost)
     }
 
-    pub(crate) fn recent_departures(&self, now: ClusterTime) -> impl Iterator<Item = &Departure> {
+    /// The processes that may be about to rejoin or to restart.
+    pub fn recent_departures(&self, now: ClusterTime) -> impl Iterator<Item = &Departure> {
         self.departures.values().filter(move |departure| now < departure.recent_until)
     }
 

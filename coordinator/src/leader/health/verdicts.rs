@@ -6,7 +6,7 @@
 //! | a partition was much faster elsewhere, and its lender is still slow    | drained           |
 //! | the probation is over                                                  | retested          |
 //! | two minutes without a concern                                          | cleared, settled  |
-//! | no settled member remains                                              | settled           |
+//! | no settled member remains, or can be expected back                     | settled           |
 
 use tenure_core::State;
 use tenure_core::opinion::{Finding, Symptom, Trial, Verdict};
@@ -14,9 +14,17 @@ use tenure_core::state::{Group, Member};
 use tenure_model::{ClusterTime, GroupId, MemberId};
 
 use super::evidence::{Evidence, MemberEvidence};
-use super::gate::{self, FailureCounts, PROOF_RECORDS, SETTLE_MS, STUCK_MS};
+use super::gate::{self, FailureCounts, LASTING_MS, PROOF_RECORDS, SETTLE_MS, STUCK_MS};
 use crate::leader::concern::probation_ms;
 use crate::naming::{accept_command, partition_name, verdict_text};
+
+impl MemberEvidence {
+    /// Whether it has had time to fail, and nothing speaks against it.
+    fn is_clear(&self, now: ClusterTime) -> bool {
+        self.healthy_since.is_some_and(|since| now.since(since) >= LASTING_MS)
+            && self.topic_problem.is_none()
+    }
+}
 
 impl Evidence {
     /// The next change of a member's verdict or status.
@@ -34,8 +42,9 @@ impl Evidence {
             return (until <= now).then_some(Finding::Retested);
         }
 
-        // A drained member waits, because the last settled one may only be restarting.
-        if record.is_new() && !self.has_settled {
+        // The only old pod restarts while the new one fails. A rollout that proceeds stops it beside a healthy one instead.
+        let is_restarting = || group.recent_departures(now).any(|departure| departure.is_settled);
+        if record.is_new() && !self.has_settled && (member.is_clear(now) || !is_restarting()) {
             return Some(Finding::Settled);
         }
 

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use crate::release::read_or_record;
 
 pub(crate) fn file(name: &str) -> PathBuf {
-    std::path::absolute("compat/baseline").unwrap().join(name)
+    std::path::absolute("baseline").unwrap().join(name)
 }
 
 /// Reads an interface of the last release. With `TENURE_RECORD`, `record` produces the file if it is missing.

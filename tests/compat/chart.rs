@@ -15,7 +15,7 @@ const CHART: &str = "deploy/helm";
 #[test]
 fn released_chart_values_exist_and_have_no_new_constraints() {
     let record = || inventory(&LAST.build("source"));
-    baseline::assert_kept("chart/schema.txt", record, &inventory(Path::new("..")));
+    baseline::assert_kept("chart/schema.txt", record, &inventory(Path::new("../..")));
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn chart_renders_with_the_released_values_file() {
     });
 
     let mut helm = Command::new("helm");
-    helm.args(["template", "tenure", &format!("../{CHART}"), "--set", "image=tenure:1"]);
+    helm.args(["template", "tenure", &format!("../../{CHART}"), "--set", "image=tenure:1"]);
     helm.arg("--values").arg(baseline::file("chart/values.yaml"));
     let manifests = succeed(helm.env("KUBECONFIG", "no-cluster"));
 

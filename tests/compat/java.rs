@@ -57,7 +57,7 @@ fn inventory(classes: &[PathBuf], dependencies: &str, subjects: &[&str]) -> Stri
     let mut java = Command::new("java");
     java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"]);
     java.arg(format!("-Dtenure.library={}", Module::library().display()));
-    java.args(["-cp", &format!("{classes}:{dependencies}"), "compat/JavaApi.java", &classes]);
+    java.args(["-cp", &format!("{classes}:{dependencies}"), "JavaApi.java", &classes]);
     succeed(java.args(subjects))
 }
 

@@ -9,7 +9,7 @@ use crate::release::LAST;
 #[test]
 fn released_metrics_exist() {
     let record = || inventory(&LAST.build("source"));
-    baseline::assert_kept("metrics.txt", record, &inventory(Path::new("..")));
+    baseline::assert_kept("metrics.txt", record, &inventory(Path::new("../..")));
 }
 
 /// `NAME TYPE` for each row of the reference page in `source`.

@@ -16,5 +16,5 @@ fn released_python_names_and_keywords_exist() {
 }
 
 fn inventory(package: &Package) -> String {
-    succeed(package.python().arg("compat/python_api.py").args(variables::released().lines()))
+    succeed(package.python().arg("python_api.py").args(variables::released().lines()))
 }

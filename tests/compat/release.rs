@@ -60,7 +60,7 @@ pub(crate) struct Release(pub(crate) &'static str);
 
 impl Release {
     pub(crate) fn file(self, name: &str) -> PathBuf {
-        std::path::absolute("compat/releases").unwrap().join(self.0).join(name)
+        std::path::absolute("releases").unwrap().join(self.0).join(name)
     }
 
     /// Reads a recorded file. With `TENURE_RECORD`, `record` produces the file if it is missing.
@@ -92,8 +92,7 @@ impl Release {
 
     /// `None` if the clone's history lacks this release and the test is skipped.
     pub(crate) fn require_source(self) -> Option<()> {
-        let output =
-            Command::new("compat/build-release").args([self.0, "source"]).output().unwrap();
+        let output = Command::new("./build-release").args([self.0, "source"]).output().unwrap();
         let missing = Missing::new("a release", String::from_utf8_lossy(&output.stderr).trim());
         require(output.status.success().then_some(()).ok_or(missing))
     }
@@ -104,7 +103,7 @@ impl Release {
 
     /// Builds an artifact of this release from git history, unless it is cached.
     pub(crate) fn build(self, name: &str) -> PathBuf {
-        succeed(Command::new("compat/build-release").args([self.0, name])).trim().into()
+        succeed(Command::new("./build-release").args([self.0, name])).trim().into()
     }
 
     /// The working tree's version of a program is `main`, which runs in this process.
@@ -167,9 +166,9 @@ pub(crate) fn write_tree(directory: &Path, files: BTreeMap<PathBuf, impl AsRef<[
 
 #[test]
 fn scripts_know_every_release_and_each_has_recordings() {
-    let listed = succeed(Command::new("compat/build-release").arg("list"));
+    let listed = succeed(Command::new("./build-release").arg("list"));
     assert_eq!(Vec::from_iter(listed.lines()), RELEASES.map(|release| release.0));
 
-    let entries = fs::read_dir("compat/releases").unwrap().map(|entry| entry.unwrap().path());
+    let entries = fs::read_dir("releases").unwrap().map(|entry| entry.unwrap().path());
     assert_eq!(entries.filter(|path| path.is_dir()).count(), RELEASES.len());
 }

@@ -102,7 +102,7 @@ fn upgrade_and_roll_back(lease_ttl: &'static str) {
 }
 
 fn python(shop: &Deployment<'_>, name: &str, package: &Package) -> Process {
-    shop.spawn(name, package.python().arg("compat/shop.py"))
+    shop.spawn(name, package.python().arg("shop.py"))
 }
 
 fn released_rust(shop: &Deployment<'_>) -> Process {

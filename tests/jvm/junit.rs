@@ -31,7 +31,7 @@ fn tests_of_the_module_pass() {
             ("KAFKA_BOOTSTRAP", pipeline.kafka.bootstrap()),
             ("TENURE_COORDINATORS", &pipeline.cluster.addresses().join(",")),
             ("GUARD_SQL", &String::from_utf8_lossy(&guard.stdout)),
-            ("JSON_CASES", "../consumer-sdk/service/src/json/cases.txt"),
+            ("JSON_CASES", "../../consumer-sdk/service/src/json/cases.txt"),
         ],
     );
 }

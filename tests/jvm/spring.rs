@@ -50,7 +50,7 @@ fn example_passes_its_drill() {
 
 #[test]
 fn tutorial_quotes_the_example() {
-    let read = |path: &str| fs::read_to_string(format!("../{path}")).unwrap();
+    let read = |path: &str| fs::read_to_string(format!("../../{path}")).unwrap();
     let compact = |text: &str| String::from_iter(text.split_whitespace());
     let page = read("docs/develop/spring.md");
     let blocks = page

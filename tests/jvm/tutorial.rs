@@ -72,7 +72,7 @@ fn follow(maven: &str) {
     let (Some(db), Some(test_db)) = (Database::postgres(""), Database::postgres("")) else {
         return;
     };
-    let (root, work) = (Path::new("..").canonicalize().unwrap(), tempfile::tempdir().unwrap());
+    let (root, work) = (Path::new("../..").canonicalize().unwrap(), tempfile::tempdir().unwrap());
 
     for name in GUIDES {
         let guide = fs::read_to_string(root.join("docs/develop").join(name)).unwrap();

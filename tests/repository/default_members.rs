@@ -8,7 +8,7 @@ use serde_json::Value;
 fn cargo_test_covers_each_crate_with_tests_and_none_that_uses_the_harness() {
     let mut cargo = Command::new(env!("CARGO"));
     let output = cargo.args(["metadata", "--no-deps", "--format-version=1"]);
-    let output = output.current_dir("..").output().unwrap();
+    let output = output.current_dir("../..").output().unwrap();
     let workspace: Value = serde_json::from_slice(&output.stdout).unwrap();
     let root = workspace["workspace_root"].as_str().unwrap();
     let defaults = workspace["workspace_default_members"].as_array().unwrap();

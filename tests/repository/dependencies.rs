@@ -20,8 +20,8 @@ const UNNAMED: &[&str] = &[
     "tenure-bench: tracing",
     "tenure-examples: reqwest",
     "tenure-sink-object-store: reqwest",
-    "tenure-tests: num-traits",
-    "tenure-tests: proptest",
+    "tenure-sinks-tests: num-traits",
+    "tenure-sinks-tests: proptest",
     // Generated code or a macro names them.
     "tenure-proto: tonic-prost",
     "tenure-adapter: sqlx08",
@@ -30,7 +30,8 @@ const UNNAMED: &[&str] = &[
     "tenure-identity: rustls-webpki",
     // The tests load its extension module.
     "tenure-service-tests: tenure-python",
-    "tenure-tests: tenure-python",
+    "tenure-compat-tests: tenure-python",
+    "tenure-python-tests: tenure-python",
 ];
 
 /// The files with this extension below `directory`, without those of other packages.
@@ -60,7 +61,7 @@ fn unnamed_dependencies(package: &Value) -> Vec<String> {
     let directory = Path::new(package["manifest_path"].as_str().unwrap()).parent().unwrap();
     let mut source = sources(directory, "rs");
     if package_name == "tenure-manual" {
-        source += &sources(Path::new("../docs"), "md");
+        source += &sources(Path::new("../../docs"), "md");
     }
 
     let dependencies = package["dependencies"].as_array().unwrap().iter();

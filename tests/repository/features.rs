@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
-const REMEDY: &str = "enable the missing features under [dependencies] in tests/Cargo.toml";
+const REMEDY: &str = "enable the missing features under [dependencies] in tests/sinks/Cargo.toml";
 
 /// Each package that the selection reaches, with its features after a `|`.
 fn resolve(selection: &str) -> BTreeSet<String> {
@@ -38,7 +38,7 @@ fn tests_add_no_feature_to_the_dependencies_of_try() {
 }
 
 fn feature_packages() -> String {
-    let script = fs::read_to_string("scripts/build-tools").unwrap();
+    let script = fs::read_to_string("../scripts/build-tools").unwrap();
     let packages = script.lines().find_map(|line| line.strip_prefix("feature_packages=("));
     packages.unwrap().trim_end_matches(')').to_owned()
 }

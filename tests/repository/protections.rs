@@ -27,7 +27,7 @@ fn read(path: &str) -> String {
 /// The cells of each protection.
 fn rows() -> Vec<Vec<String>> {
     let header = format!("| Protection | Changelog | {} |", LANGUAGES.map(|it| it.0).join(" | "));
-    let text = read("PROTECTIONS.md");
+    let text = read("../PROTECTIONS.md");
     let tables = Vec::from_iter(text.split("\n## ").skip(1));
     assert!(!tables.is_empty() && tables.iter().all(|table| table.contains(&header)), "{header}");
 
@@ -67,7 +67,7 @@ fn every_binding_has_a_column() {
         manifest.is_ok_and(|text| text.contains("\ntenure-host"))
     };
     let bindings =
-        Vec::from_iter(fs::read_dir("../consumer-sdk").unwrap().flatten().filter(is_binding));
+        Vec::from_iter(fs::read_dir("../../consumer-sdk").unwrap().flatten().filter(is_binding));
 
     assert!(!bindings.is_empty());
     for name in bindings.iter().map(fs::DirEntry::file_name) {
@@ -80,9 +80,9 @@ fn every_binding_has_a_column() {
 
 #[test]
 fn every_language_has_a_test_or_a_reason_for_each_protection() {
-    let contract = read("service/contract.rs");
+    let contract = read("../service/contract.rs");
     let mut functions = BTreeSet::new();
-    for directory in [".", "../cli", "../consumer-sdk", "../coordinator"] {
+    for directory in ["..", "../../cli", "../../consumer-sdk", "../../coordinator"] {
         collect_functions(Path::new(directory), &mut functions);
     }
 
@@ -110,7 +110,7 @@ fn every_language_has_a_test_or_a_reason_for_each_protection() {
 fn every_loss_in_the_changelog_has_a_protection() {
     let rows = rows();
     let quotes = Vec::from_iter(rows.iter().flat_map(|row| row[1].split('"').skip(1).step_by(2)));
-    let changelog = read("../CHANGELOG.md");
+    let changelog = read("../../CHANGELOG.md");
     let sections = changelog.split(LOSSES).skip(1).map(|rest| rest.split("\n#").next().unwrap());
     let entries =
         Vec::from_iter(sections.flat_map(str::lines).filter(|line| line.starts_with("- ")));

@@ -25,7 +25,9 @@ fn try_with(tools: &[&str], arguments: &[&str]) -> (Option<i32>, String) {
     fs::write(directory.path().join("startup"), EXEC).unwrap();
 
     let mut bash = Command::new(installed("bash"));
-    bash.arg(Path::new("../try").canonicalize().unwrap()).args(arguments).current_dir(&directory);
+    bash.arg(Path::new("../../try").canonicalize().unwrap())
+        .args(arguments)
+        .current_dir(&directory);
     bash.env_clear().env("PATH", directory.path()).env("BASH_ENV", "startup");
     let output = bash.env("HOME", directory.path()).output().unwrap();
 

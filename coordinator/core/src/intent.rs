@@ -27,7 +27,7 @@
 //! [`Group::is_shut`].
 //!
 //! To add a kind: a variant of [`IntentId`], the last one, what it means for a plan in
-//! `coordinator/src/leader/planner_input.rs`, and what follows at once in `decide/intents.rs`.
+//! `coordinator/node/src/leader/planner_input.rs`, and what follows at once in `decide/intents.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -3,7 +3,7 @@
 //! Every replica runs [`State::apply`] on the same commands in the same order and gets the same state, replies and
 //! events. There is no IO, no clock, no random number and no map whose order differs between runs.
 //! Commands and the state are stored as they are declared: new fields and variants come last, see
-//! `coordinator/src/codec`.
+//! `coordinator/node/src/codec`.
 //! Reading order: [`command`], [`event`], [`state`], [`deadline`], [`intent`], [`reset`], [`history`], [`records`], `apply`, `decide`, [`level`], [`old_rules`], `evolve`, `resources`, `unit`, `reconcile`, `restore`, `snapshot`, [`shared_map`], [`queries`], `invariants`.
 //!
 //! This crate is internal to the coordinator and has no supported API.

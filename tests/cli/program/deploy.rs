@@ -16,7 +16,7 @@ use tenure_harness::wait::until;
 use super::{Dev, said};
 
 fn read(file: &str) -> String {
-    std::fs::read_to_string(Path::new("../deploy").join(file)).unwrap()
+    std::fs::read_to_string(Path::new("../../deploy").join(file)).unwrap()
 }
 
 /// Status and body of the answer of a node to a probe.
@@ -98,7 +98,7 @@ fn flags_and_files_that_are_named_exist() {
         mounts.map(|(from, _)| from).filter(|from| from.starts_with('.')).collect();
     assert!(mounts.len() > 5, "{mounts:?}");
     for from in mounts {
-        assert!(Path::new("../deploy/compose").join(from).is_file(), "{from}");
+        assert!(Path::new("../../deploy/compose").join(from).is_file(), "{from}");
     }
 }
 
@@ -112,7 +112,7 @@ fn backup_of_each_night_can_be_read_and_old_ones_go() {
     // Both are installed side by side, outside the PATH of cron.
     let installed = tempfile::tempdir().unwrap();
     let script = installed.path().join("nightly-backup");
-    symlink(std::fs::canonicalize("../deploy/nightly-backup").unwrap(), &script).unwrap();
+    symlink(std::fs::canonicalize("../../deploy/nightly-backup").unwrap(), &script).unwrap();
     symlink(tenure_bin(), installed.path().join("tenure")).unwrap();
     let run = |coordinators: &str| {
         let mut backup = Command::new(&script);
@@ -148,7 +148,7 @@ pub(super) fn promtool(arguments: &[&str], input: &str) -> Result<(bool, String)
 
 #[test]
 fn prometheus_finds_nothing_wrong_with_metrics_and_alerts() {
-    let rules = ["check", "rules", "../docs/monitoring/alerts.yml"];
+    let rules = ["check", "rules", "../../docs/monitoring/alerts.yml"];
     let Some((is_right, found)) = require(promtool(&rules, "")) else { return };
     assert!(is_right, "{found}");
     let dev = Dev::start();

@@ -21,7 +21,7 @@ pub(super) fn value_in(metrics: &str, series: &str) -> Option<f64> {
 
 #[test]
 fn every_alert_fires_on_its_fault_and_is_silent_without_it() {
-    const CASES: &str = "cli/program/alerts.yml";
+    const CASES: &str = "program/alerts.yml";
     let Some((passed, output)) = require(promtool(&["test", "rules", CASES], "")) else { return };
     assert!(passed, "{output}");
 
@@ -30,7 +30,10 @@ fn every_alert_fires_on_its_fault_and_is_silent_without_it() {
         let rests = text.split(prefix).skip(1);
         rests.map(|rest| rest.chars().take_while(char::is_ascii_alphabetic).collect()).collect()
     };
-    assert_eq!(names("../docs/monitoring/alerts.yml", "- alert: "), names(CASES, "{alertname=\""));
+    assert_eq!(
+        names("../../docs/monitoring/alerts.yml", "- alert: "),
+        names(CASES, "{alertname=\"")
+    );
 }
 
 #[test]

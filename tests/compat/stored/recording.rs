@@ -102,7 +102,7 @@ fn is_settled(nodes: &Nodes, group: &str) -> bool {
 
 /// Runs the commands of one section of `tests/compat/commands.txt`.
 fn run_section(nodes: &Nodes, release: Release, section: &str) -> Vec<Outcome> {
-    let text = fs::read_to_string("compat/commands.txt").unwrap();
+    let text = fs::read_to_string("commands.txt").unwrap();
     let lines = text.lines().skip_while(|line| *line != format!("[{section}]")).skip(1);
     let lines = lines.take_while(|line| !line.is_empty());
     let age = RELEASES.iter().position(|known| *known == release).unwrap();

@@ -18,7 +18,7 @@ impl Checker {
     pub(crate) fn build() -> Result<Self, Missing> {
         let missing = |why: String| Missing::new("go", why);
         let folder = tempfile::tempdir().expect("a folder");
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("coordinator/histories/checker");
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("histories/checker");
         let mut command = Command::new("go");
         command.args(["build", "-o"]).arg(program(&folder)).current_dir(source);
         let built = command.output().map_err(|error| missing(format!("{error}: install Go")))?;

@@ -53,14 +53,14 @@ fn commands_of_the_grpc_page_read_watch_rebalance_and_move() {
     group.node.certs(&["client", "ann"]);
     let directory = TempDir::new().unwrap();
     symlink(group.node.file(""), directory.path().join("certs")).unwrap();
-    symlink(path::absolute("../proto").unwrap(), directory.path().join("proto")).unwrap();
+    symlink(path::absolute("../../proto").unwrap(), directory.path().join("proto")).unwrap();
 
     let owner = |index: usize| group.describe().partitions.remove(index).target_member;
     let other = |index| {
         let mut members = group.describe().members.into_iter().map(|info| info.member);
         members.find(|member| *member != owner(index)).unwrap()
     };
-    let page = fs::read_to_string("../docs/operate/grpc.md")
+    let page = fs::read_to_string("../../docs/operate/grpc.md")
         .unwrap()
         .replace("localhost:7400", &group.node.node.client_address().to_string())
         .replace("\"billing\"", &format!("\"{}\"", group.load.group()));

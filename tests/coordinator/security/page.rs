@@ -10,7 +10,7 @@ use tenure_identity::fingerprint;
 
 /// Text of the blocks of `language` in a page.
 fn blocks(page: &str, language: &str) -> Vec<String> {
-    let page = std::fs::read_to_string(Path::new("../docs").join(page)).unwrap();
+    let page = std::fs::read_to_string(Path::new("../../docs").join(page)).unwrap();
     let start = format!("```{language}\n");
     let blocks = page.split(&start).skip(1);
     blocks.map(|rest| rest.split("```").next().unwrap().to_owned()).collect()

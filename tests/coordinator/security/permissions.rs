@@ -23,7 +23,7 @@ fn path(rpc: Rpc) -> String {
 
 /// Position in `ROLES` of the role that each call needs, from the page.
 fn documented() -> BTreeMap<String, usize> {
-    let page = std::fs::read_to_string("../docs/reference/access.md").unwrap();
+    let page = std::fs::read_to_string("../../docs/reference/access.md").unwrap();
     let mut calls = BTreeMap::new();
     for (position, role) in ROLES.iter().enumerate() {
         let row = page.lines().find_map(|line| line.strip_prefix(&format!("| `{role}` |")));

@@ -9,14 +9,14 @@ use super::root;
 /// Crate roots, and the module whose children must form no cycle.
 const CHECKED: &[(&str, &[&str])] = &[
     ("cli/src/main.rs", &[]),
-    ("consumer-sdk/src/lib.rs", &[]),
-    ("consumer-sdk/src/lib.rs", &["consumer"]),
-    ("consumer-sdk/src/lib.rs", &["partition"]),
+    ("consumer-sdk/consumer/src/lib.rs", &[]),
+    ("consumer-sdk/consumer/src/lib.rs", &["consumer"]),
+    ("consumer-sdk/consumer/src/lib.rs", &["partition"]),
     ("consumer-sdk/kafka/src/lib.rs", &[]),
     ("consumer-sdk/service/src/lib.rs", &[]),
     ("consumer-sdk/service/src/lib.rs", &["route"]),
-    ("coordinator/src/lib.rs", &[]),
-    ("coordinator/src/lib.rs", &["leader"]),
+    ("coordinator/node/src/lib.rs", &[]),
+    ("coordinator/node/src/lib.rs", &["leader"]),
 ];
 
 /// The imports between the children of `parent` that lie on a cycle or between two cycles.

@@ -9,7 +9,7 @@ use crate::conformance::postgres::Database;
 
 /// The block of a language in the page.
 fn block(language: &str) -> String {
-    let page = std::fs::read_to_string("../docs/develop/other-languages.md").unwrap();
+    let page = std::fs::read_to_string("../../docs/develop/other-languages.md").unwrap();
     let (_, after) = page.split_once(&format!("```{language}\n")).unwrap();
     after.split("```").next().unwrap().to_owned()
 }

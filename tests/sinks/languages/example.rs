@@ -43,7 +43,7 @@ fn build_java() -> Result<Vec<String>, Missing> {
 }
 
 fn directory(language: &str) -> PathBuf {
-    Path::new("../examples").join(language).canonicalize().unwrap()
+    Path::new("../../examples").join(language).canonicalize().unwrap()
 }
 
 fn run(language: &'static str, command: &mut Command) -> Result<String, Missing> {

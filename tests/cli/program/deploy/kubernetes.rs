@@ -39,7 +39,7 @@ impl Namespace {
     }
 
     fn make_secrets(&self, nodes: &str) {
-        let script = fs::canonicalize("../deploy/kubernetes/make-secrets").unwrap();
+        let script = fs::canonicalize("../../deploy/kubernetes/make-secrets").unwrap();
         self.shell(&format!("{} --namespace shop --nodes {nodes}", script.display()));
     }
 

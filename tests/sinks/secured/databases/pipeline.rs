@@ -135,7 +135,7 @@ impl Pipeline {
     }
 
     fn worker(&self, name: &str, arguments: &[&str]) -> Process {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_zombie-worker"));
+        let mut command = Command::new(tenure_harness::process::beside_this("zombie-worker"));
         command.args(["--name", name, "--group", "pipeline", "--topic", &self.topic]);
         command
             .args(["--coordinators", &self.cluster.addresses().join(",")])

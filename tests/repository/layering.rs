@@ -256,6 +256,18 @@ fn every_crate_of_the_workspace_has_a_layer() {
 }
 
 #[test]
+fn no_crate_lies_inside_another() {
+    let manifest =
+        |package: &serde_json::Value| PathBuf::from(package["manifest_path"].as_str().unwrap());
+    let manifests = BTreeSet::from_iter(packages().iter().map(manifest));
+
+    for inner in &manifests {
+        let mut outer = inner.ancestors().skip(2).map(|directory| directory.join("Cargo.toml"));
+        assert_eq!(outer.find(|it| manifests.contains(it)), None, "{}", inner.display());
+    }
+}
+
+#[test]
 fn pure_crates_ban_clocks_threads_and_unordered_maps() {
     for folder in ["coordinator/core", "coordinator/planner"] {
         let text = fs::read_to_string(root().join(folder).join("clippy.toml")).unwrap();
@@ -343,11 +355,7 @@ fn every_source_file_is_part_of_a_target() {
 /// The files of the modules that a file declares.
 fn modules_of(path: &Path, is_root: bool) -> Vec<PathBuf> {
     let beside = path.parent().unwrap();
-    let below = if is_root || path.ends_with("mod.rs") {
-        beside.to_owned()
-    } else {
-        path.with_extension("")
-    };
+    let below = if is_root { beside.to_owned() } else { path.with_extension("") };
     let (text, mut named, mut files) = (code_of(path), None, Vec::new());
     for line in text.lines().map(str::trim) {
         if let Some(path) = line.strip_prefix("#[path = \"") {
@@ -357,7 +365,7 @@ fn modules_of(path: &Path, is_root: bool) -> Vec<PathBuf> {
             && (before.is_empty() || before.starts_with("pub"))
         {
             let file = named.take().map_or_else(|| below.join(name), |path| beside.join(path));
-            let candidates = [file.clone(), file.with_extension("rs"), file.join("mod.rs")];
+            let candidates = [file.clone(), file.with_extension("rs")];
             files.extend(candidates.into_iter().find(|file| file.is_file()));
         }
     }

@@ -16,7 +16,8 @@ use tenure_sdk::sink::BoxError;
 use tenure_sdk::sink::rows::{Columns, Rows, text};
 
 pub use self::list::Listing;
-use crate::{OperatorChange, Tables};
+use crate::Tables;
+use crate::change::OperatorChange;
 
 /// A route to a service's database.
 pub trait Database: Send + Sync {

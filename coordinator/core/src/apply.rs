@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use tenure_model::GroupId;
 
-use crate::{Applied, Command, Context, Event, State};
+use crate::command::{Command, Context};
+use crate::event::Event;
+use crate::reply::Applied;
+use crate::state::State;
 
 /// In a debug build the invariants of groups up to this size are checked after every command; a release build, and
 /// larger groups, leave it to whoever calls [`State::invariants`].

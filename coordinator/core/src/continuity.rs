@@ -19,10 +19,9 @@ use serde::{Deserialize, Serialize};
 use tenure_model::{Epoch, GroupId, GroupSettings, Home, MemberId, Partition, TopicId};
 
 use crate::command::ReleaseReason;
-use crate::event::FreeCause;
+use crate::event::{Event, FreeCause};
 use crate::intent::{IntentId, Scope};
-use crate::state::{Group, Member, Ownership, PartitionState};
-use crate::{Event, State};
+use crate::state::{Group, Member, Ownership, PartitionState, State};
 
 /// The mark of a partition whose earlier owner may still be writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,12 +14,12 @@ use tenure_model::{ClusterSettings, ClusterTime, GroupId, MemberId, Partition, T
 use crate::command::{Failure, GrantRef};
 use crate::decide::Draft;
 use crate::decide::ownership::{free, revoke_and_back_off};
-use crate::event::FreeCause;
+use crate::event::{Event, FreeCause};
 use crate::fault::Fault;
 use crate::intent::lift;
+use crate::reply::Reply;
 use crate::shared_map::{SharedMap, SharedSet};
-use crate::state::{Group, Member, Ownership, PartitionState};
-use crate::{Event, Reply, State};
+use crate::state::{Group, Member, Ownership, PartitionState, State};
 
 /// Deadlines that one command ends.
 const ENDED_AT_ONCE_MAX: usize = 1_000;

@@ -25,7 +25,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_model::{GroupEpoch, GroupId, MemberId, Partition};
 
-use crate::{Command, Context, Event, Rejection, Reply, State};
+use crate::command::{Command, Context};
+use crate::event::Event;
+use crate::rejection::Rejection;
+use crate::reply::Reply;
+use crate::state::State;
 
 /// What a command comes to.
 pub(crate) type Decided = Result<(Reply, Vec<Event>), Rejection>;

@@ -15,7 +15,7 @@ use tenure_model::{
 use crate::command::OffsetCommit;
 use crate::continuity::FormerOwner;
 use crate::deadline::{Deadline, OUTAGE_BACKOFF_MS_MAX, Timing};
-use crate::event::MemberJoined;
+use crate::event::{Event, MemberJoined};
 use crate::fault::LogPosition;
 use crate::history::PastFinding;
 use crate::intent::IntentId;
@@ -26,9 +26,8 @@ use crate::rollout::Override;
 use crate::shared_map::SharedSet;
 use crate::state::{
     Absence, Committed, Group, Halt, Member, Operation, Ownership, PartitionState, Preparation,
-    Sizes, Topic,
+    Sizes, State, Topic,
 };
-use crate::{Event, State};
 
 impl State {
     pub(crate) fn evolve(&mut self, event: &Event) {

@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use tenure_model::{Epoch, NextOffset};
 
 use crate::command::GrantRef;
+use crate::event::Event;
 use crate::history::Grant;
 use crate::level::Rule;
 use crate::reset::ResetStage;
-use crate::state::PartitionState;
-use crate::{Event, State};
+use crate::state::{PartitionState, State};
 
 /// The start of an offset's metadata that lists finished records.
 const METADATA_PREFIX: &[u8] = b"tenure-keys/1";

@@ -9,12 +9,11 @@ use serde::{Deserialize, Serialize};
 use tenure_model::limits::{CHANGE_HISTORY_MAX, GRANT_HISTORY_MAX, GROUP_GRANT_HISTORY_MAX};
 use tenure_model::{Epoch, GroupId, Index, MemberId, Partition, RequestId, Timestamp, TopicName};
 
-use crate::State;
 use crate::event::{Event, FreeCause, OperatorAction};
 use crate::finished::Finished;
 use crate::opinion::Finding;
 use crate::records::{LabelSetId, Records};
-use crate::state::{Ownership, PartitionState};
+use crate::state::{Ownership, PartitionState, State};
 
 /// When something happened, on both scales of a watcher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -37,10 +37,9 @@ use tenure_model::{
     ClusterTime, GroupId, InstanceId, LabelName, MemberId, Partition, TopicId, TopicName,
 };
 
-use crate::Event;
 use crate::deadline::Deadline;
 use crate::decide::Draft;
-use crate::event::{MemberJoined, OperatorAction};
+use crate::event::{Event, MemberJoined, OperatorAction};
 use crate::state::{Group, Member, PartitionState, Topic};
 
 /// Names an intent: what is wanted, and of what.

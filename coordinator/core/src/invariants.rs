@@ -8,10 +8,9 @@ use tenure_model::limits::{
 };
 use tenure_model::{GroupId, Partition};
 
-use crate::State;
 use crate::deadline::Deadline;
 use crate::records::Records;
-use crate::state::{Group, PartitionState, Sizes};
+use crate::state::{Group, PartitionState, Sizes, State};
 
 impl State {
     /// Checks every invariant.

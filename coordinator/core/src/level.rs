@@ -12,10 +12,13 @@
 
 use tenure_model::FeatureLevel;
 
-use crate::command::{JoinGroup, LetterChange};
+use crate::command::{Command, JoinGroup, LetterChange};
 use crate::decide::{Decided, Verdict};
+use crate::event::Event;
 use crate::fault::Observation;
-use crate::{Command, Event, Rejection, Reply, State};
+use crate::rejection::Rejection;
+use crate::reply::Reply;
+use crate::state::State;
 
 /// The highest level whose rules this build knows.
 pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 9 } else { 8 });

@@ -23,15 +23,17 @@ pub use self::secretless::NO_SECRET;
 pub(crate) use self::secretless::replan_for_secretless_target;
 use crate::bisection::Bisection;
 use crate::command::{
-    ChangeIntent, EvictMember, MovePartition, RebalanceGroup, ResetOffsets, RetryPartitions,
+    ChangeIntent, Command, Context, EvictMember, MovePartition, RebalanceGroup, ResetOffsets,
+    RetryPartitions,
 };
 use crate::decide::quarantine::{is_one_unit, is_paused_by_itself};
 use crate::decide::{Decided, Verdict};
+use crate::event::Event;
 use crate::level::{NEWEST, Rule};
 use crate::loss::Ended;
 use crate::opinion::Finding;
-use crate::state::{Group, Member, PartitionState};
-use crate::{Command, Context, Event, Rejection, State};
+use crate::rejection::Rejection;
+use crate::state::{Group, Member, PartitionState, State};
 
 impl State {
     /// Decides `command` by the rules of the current feature level.

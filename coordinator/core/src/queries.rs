@@ -5,8 +5,8 @@ use tenure_model::limits::{EPOCH_FLOOR_STEP_MAX, EPOCH_SEEN_AHEAD_MAX};
 use tenure_model::{Epoch, GroupEpoch, GroupId, Index, MemberId, NextOffset, Partition, TopicName};
 
 use crate::command::MemberRef;
-use crate::state::{Committed, Group, Member, PartitionState};
-use crate::{Rejection, State};
+use crate::rejection::Rejection;
+use crate::state::{Committed, Group, Member, PartitionState, State};
 
 /// Everything that one member owns now.
 #[derive(Clone, Debug, PartialEq, Eq)]

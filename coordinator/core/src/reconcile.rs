@@ -15,10 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_model::{Epoch, GroupId, MemberId, Partition};
 
-use crate::event::{Affects, Targets};
-use crate::state::{Group, Ownership};
+use crate::event::{Affects, Event, Targets};
+use crate::state::{Group, Ownership, State};
 use crate::unit::Units;
-use crate::{Event, State};
 
 /// Which partitions of a group to look at again.
 #[derive(Default)]

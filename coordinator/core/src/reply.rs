@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use tenure_model::{GroupEpoch, MemberEpoch, MemberId, Partition, RequestId};
 
-use crate::{Event, Rejection};
+use crate::event::Event;
+use crate::rejection::Rejection;
 
 /// Outcome of one command.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_model::{GroupId, MemberId, NextOffset, Partition, PartitionIndex, TopicId, TopicName};
 
+use crate::event::Event;
 use crate::intent::{IntentId, Scope};
-use crate::state::{Group, Member, Ownership, PartitionState, Topic};
-use crate::{Event, State};
+use crate::state::{Group, Member, Ownership, PartitionState, State, Topic};
 
 /// What the events of one command may change of resources. Made before they are in the state, since members that leave are
 /// gone after that.

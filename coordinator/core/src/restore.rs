@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use tenure_model::{ClusterSettings, ClusterTime, Epoch, GroupId, Incarnation, Timestamp};
 
+use crate::command::Context;
 use crate::deadline::Deadline;
 use crate::decide::Draft;
 use crate::decide::membership::free_all;
-use crate::event::FreeCause;
+use crate::event::{Event, FreeCause};
 use crate::history::Changes;
-use crate::state::{Group, PartitionState};
-use crate::{Context, Event, State};
+use crate::state::{Group, PartitionState, State};
 
 impl State {
     /// First epoch of an incarnation that begins at `time`: by the clock, and above all that this state knows.

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::State;
-use crate::state::Group;
+use crate::state::{Group, State};
 
 impl State {
     /// Makes a state whole that was read from a snapshot.

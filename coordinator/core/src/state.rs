@@ -10,7 +10,6 @@ use tenure_model::{
     RACK_LABEL, ReplicaRacks, RequestId, SecretHash, Timestamp, TopicId, TopicName,
 };
 
-use crate::Rejection;
 use crate::bisection::Bisection;
 use crate::command::{Failure, LetterPosition, PatternId, ReleaseReason, TargetChange};
 use crate::continuity::FormerOwner;
@@ -26,6 +25,7 @@ use crate::lineage::Lineage;
 use crate::loss::Loss;
 use crate::opinion::Standing;
 use crate::records::{LabelSetId, LabelSets, Labels, Records};
+use crate::rejection::Rejection;
 use crate::reply::PlannedMove;
 use crate::reset::OffsetReset;
 use crate::rollout::Acceptance;

@@ -2,8 +2,9 @@
 
 use crate::layout::{Layout, NOBODY, Place, partition};
 use crate::network::{Kind, Network, Units};
+use crate::owners::Owners;
 use crate::prices::Prices;
-use crate::{Input, Owners, cycles, deal, direct};
+use crate::{Input, cycles, deal, direct};
 
 pub(crate) fn solve(input: &Input, prices: Prices) -> Owners {
     let layout = Layout::new(input);

@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenure_model::{MemberId, Partition, TopicId};
 
 use crate::layout::Layout;
+use crate::loads::Loads;
+use crate::owners::{Owners, moves};
 use crate::prices::{Prices, UNITS};
-use crate::{Input, Loads, Owners, loads, moves, plan};
+use crate::{Input, loads, plan};
 
 /// Longest way that is looked at, in units.
 const WAY_MAX: usize = 8;

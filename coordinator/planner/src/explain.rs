@@ -2,11 +2,12 @@
 
 use tenure_model::{MemberId, Partition};
 
+use crate::Input;
 use crate::layout::{Bound, Family, Layout, NOBODY, Place};
 use crate::network::{Kind, Network};
+use crate::owners::Owners;
 use crate::prices::{Cost, Prices};
 use crate::step::{Arc, Step};
-use crate::{Input, Owners};
 
 /// Why a partition is where it is.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,8 +10,9 @@ use tenure_model::{MemberId, Partition, PartitionIndex, TopicId, TopicName};
 
 use crate::names::{Names, position};
 pub(crate) use crate::owners::NOBODY;
+use crate::owners::Owners;
 use crate::racks::Nearness;
-use crate::{Input, Member, Owners};
+use crate::{Input, Member};
 
 /// Position of a member in [`Layout::members`].
 pub(crate) type MemberAt = u32;

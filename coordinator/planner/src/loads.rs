@@ -10,8 +10,9 @@ use tenure_model::limits::{GROUP_PARTITIONS_MAX, WEIGHT_MAX};
 
 use crate::layout::{Family, Layout, MemberAt, NOBODY, Place, partitions_of};
 use crate::names::position;
+use crate::owners::Owners;
 use crate::prices::{Prices, UNITS};
-use crate::{Input, Owners, assign};
+use crate::{Input, assign};
 
 /// What partitions do, and what may move for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

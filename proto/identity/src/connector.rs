@@ -13,8 +13,9 @@ use tokio_rustls::TlsConnector;
 use tonic::codegen::Service;
 use tonic::codegen::http::Uri;
 
+use crate::credentials::Credentials;
 use crate::files::has_no_identity;
-use crate::{CertificateName, Credentials, Holder};
+use crate::name::{CertificateName, Holder};
 
 /// A connection, encrypted or not.
 pub trait Line: AsyncRead + AsyncWrite + Send + Unpin {}

@@ -1,6 +1,7 @@
 //! What a resource keeps to tell its owner from earlier ones.
 
-use crate::{Epoch, NextOffset};
+use crate::epoch::Epoch;
+use crate::offset::NextOffset;
 
 /// One fence, which a resource stores with the data.
 #[derive(Clone, Debug, PartialEq, Eq)]

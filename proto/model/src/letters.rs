@@ -1,7 +1,7 @@
 //! What services, nodes and the CLI agree on about stored dead letters.
 
-use crate::TopicId;
 use crate::limits::NAME_BYTES_MAX;
+use crate::topic::TopicId;
 
 /// Follows the group's name in the row of a record that an operator has skipped.
 ///

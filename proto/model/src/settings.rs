@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::TopicName;
 use crate::id::NameError;
 use crate::limits::{RACK_SLACK_MAX, SINKS_MAX, TTL_MS_MAX, TTL_MS_MIN};
+use crate::topic::TopicName;
 
 /// Where a group's offsets live. Exactly one home per group; set when the group is created.
 #[derive(

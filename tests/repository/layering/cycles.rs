@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::imports::Imports;
-use super::root;
+use super::{packages, root};
 
 /// Crate roots, and the module whose children must form no cycle.
 const CHECKED: &[(&str, &[&str])] = &[
@@ -56,6 +56,29 @@ fn modules_form_no_import_cycle() {
         .collect();
 
     assert!(found.is_empty(), "import cycles:\n{}", found.join("\n"));
+}
+
+#[test]
+fn no_module_imports_a_sibling_through_the_crate_root() {
+    let mut found = Vec::new();
+    for package in packages() {
+        let file =
+            Path::new(package["manifest_path"].as_str().unwrap()).with_file_name("src/lib.rs");
+        if !file.is_file() || file.starts_with(root().join("tests")) {
+            continue;
+        }
+
+        // The crate root and the modules in its file gather the public names.
+        let imports = Imports::of_crate(&file);
+        let has_file = |module: &[String]| {
+            module.first().is_some_and(|name| file.with_file_name(format!("{name}.rs")).is_file())
+        };
+        for (module, name) in imports.through_root().filter(|(module, _)| has_file(module)) {
+            found.push(format!("{}: {} takes {name}", package["name"], module.join("::")));
+        }
+    }
+
+    assert!(found.is_empty(), "import these from their modules:\n{}", found.join("\n"));
 }
 
 #[test]

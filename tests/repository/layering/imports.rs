@@ -35,6 +35,15 @@ impl Imports {
         self.references.iter().map(|(from, to)| (from, self.resolve(to.clone())))
     }
 
+    /// Pairs of a module and the name of another's item that it takes from the crate root.
+    pub(super) fn through_root(&self) -> impl Iterator<Item = (&ModulePath, &String)> {
+        self.references.iter().filter_map(|(from, to)| {
+            let name = to.get(..1).filter(|name| !self.modules.contains(*name))?;
+            let is_sibling = self.modules.contains(self.aliases.get(name)?.get(..1)?);
+            is_sibling.then_some((from, &name[0]))
+        })
+    }
+
     fn resolve(&self, mut path: ModulePath) -> ModulePath {
         let mut followed = BTreeSet::new();
 
@@ -133,9 +142,7 @@ impl Visit<'_> for Imports {
         if module.content.is_some() {
             visit::visit_item_mod(self, module);
         } else {
-            let base = self.source.join(self.current.join("/"));
-            let files = [base.with_extension("rs"), base.join("mod.rs")];
-            self.read(files.iter().find(|file| file.is_file()).expect("a module has a file"));
+            self.read(&self.source.join(self.current.join("/")).with_extension("rs"));
         }
 
         self.current.pop();

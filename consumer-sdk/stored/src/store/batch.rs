@@ -14,8 +14,7 @@ use tenure_sink_postgres::sql::identifier;
 use super::reasons::Filter;
 use super::scan::{Found, Order, Scan};
 use super::{Store, column};
-use crate::OperatorChange;
-use crate::change::Action;
+use crate::change::{Action, OperatorChange};
 use crate::dialect::Dialect;
 use crate::letter_table::RecordTable;
 

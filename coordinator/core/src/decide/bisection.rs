@@ -8,8 +8,8 @@ use super::Draft;
 use super::quarantine::{is_one_unit, is_paused_by_itself};
 use crate::bisection::Bisection;
 use crate::command::MemberRef;
-use crate::state::{Group, Member, PartitionState};
-use crate::{Event, State};
+use crate::event::Event;
+use crate::state::{Group, Member, PartitionState, State};
 
 /// A record crashes an owner soon after the grant. A lost grant that lasted more TTLs than this, its lease included, has
 /// another cause, and withholding partitions would only add to the harm.

@@ -5,10 +5,12 @@ use tenure_model::{ClusterSettings, Epoch, GroupEpoch, SettingsError};
 use super::Decided;
 use super::operator::{Wish, acted, check_operator};
 use crate::command::OperatorContext;
-use crate::event::OperatorAction;
+use crate::event::{Event, OperatorAction};
 use crate::lineage::ClusterId;
 use crate::opinion::SETTING;
-use crate::{Event, Rejection, Reply, State};
+use crate::rejection::Rejection;
+use crate::reply::Reply;
+use crate::state::State;
 
 impl State {
     pub(super) fn identify_cluster(&self, id: ClusterId) -> Decided {

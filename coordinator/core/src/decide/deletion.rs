@@ -6,9 +6,9 @@ use tenure_model::{GroupId, MemberId, TopicId, TopicName};
 use super::operator::{Wish, acted, check_operator};
 use super::{Decided, Draft};
 use crate::command::OperatorContext;
-use crate::event::OperatorAction;
-use crate::state::{Group, Member, Topic};
-use crate::{Event, Rejection, State};
+use crate::event::{Event, OperatorAction};
+use crate::rejection::Rejection;
+use crate::state::{Group, Member, State, Topic};
 
 impl State {
     /// Refused while the group has members: they would make it anew, without its offsets.

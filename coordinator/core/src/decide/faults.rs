@@ -7,13 +7,13 @@ use tenure_model::{GroupId, Home, NextOffset};
 use super::operator::{Wish, acted, check_operator};
 use super::{Decided, Draft};
 use crate::command::{Failure, GrantRef, Release, ReleaseReason, RetryPartitions};
-use crate::event::OperatorAction;
+use crate::event::{Event, OperatorAction};
 use crate::fault::{Fault, LogPosition, Observation};
 use crate::home_offset::HomeOffset;
 use crate::intent::Scope;
-use crate::reply::PlannedMove;
-use crate::state::{Ownership, PartitionState};
-use crate::{Event, Rejection, Reply, State};
+use crate::rejection::Rejection;
+use crate::reply::{PlannedMove, Reply};
+use crate::state::{Ownership, PartitionState, State};
 
 impl State {
     /// Whether the offsets that the owners in `group` commit in a sink are stored.

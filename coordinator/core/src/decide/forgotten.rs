@@ -9,10 +9,10 @@ use tenure_model::{Epoch, GroupEpoch, GroupId, GroupSettings};
 use super::operator::{Wish, acted, check_operator};
 use super::{Decided, check_limit};
 use crate::command::{ChangeIntent, OperatorContext};
-use crate::event::OperatorAction;
+use crate::event::{Event, OperatorAction};
 use crate::intent::IntentId;
-use crate::state::Group;
-use crate::{Event, Rejection, State};
+use crate::rejection::Rejection;
+use crate::state::{Group, State};
 
 impl State {
     pub(super) fn fence_forgotten(&self, operator: &OperatorContext, id: &GroupId) -> Decided {

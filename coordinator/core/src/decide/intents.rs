@@ -9,10 +9,11 @@ use super::operator::{Wish, acted, check_operator, leaving, length};
 use super::ownership::find_partition;
 use super::{Decided, Draft, Verdict, check_limit};
 use crate::command::{ChangeIntent, OperatorContext};
+use crate::event::Event;
 use crate::intent::{Intent, IntentId, Scope, Selector, lift};
+use crate::rejection::Rejection;
 use crate::reply::PlannedMove;
-use crate::state::{Group, Member, Ownership};
-use crate::{Event, Rejection, State};
+use crate::state::{Group, Member, Ownership, State};
 
 impl State {
     pub(super) fn change_intent(&self, change: &ChangeIntent) -> Decided {

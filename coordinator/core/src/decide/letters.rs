@@ -6,9 +6,11 @@ use tenure_model::{GroupId, MemberId};
 use super::Decided;
 use super::operator::{Wish, acted, check_operator};
 use crate::command::{LetterChange, LetterPosition, OperatorContext};
-use crate::event::OperatorAction;
+use crate::event::{Event, OperatorAction};
 use crate::level::Rule;
-use crate::{Event, Rejection, Reply, State};
+use crate::rejection::Rejection;
+use crate::reply::Reply;
+use crate::state::State;
 
 impl LetterChange {
     /// Its name in the history and in the audit log.

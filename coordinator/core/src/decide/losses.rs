@@ -6,10 +6,10 @@ use tenure_model::{MemberId, Partition};
 
 use super::Draft;
 use crate::command::{JoinGroup, MemberRef};
+use crate::event::Event;
 use crate::intent::{IntentId, Scope, lift};
 use crate::loss::{Ended, Loss};
-use crate::state::{Group, Member};
-use crate::{Event, State};
+use crate::state::{Group, Member, State};
 
 /// A member that is lost within this many TTLs of its rejoin, its lease included, may have been dying already.
 const RELAPSE_TTLS: u64 = 2;

@@ -10,11 +10,14 @@ use tenure_model::{GroupId, GroupSettings, MemberEpoch, MemberId, Partition, Top
 
 use super::patterns::{mark_appeared, record_patterns};
 use super::{Decided, Draft, Verdict, check_limit};
-use crate::command::{JoinGroup, LeaveGroup, MemberRef, ReportTopics, SilentMember, TopicReport};
+use crate::command::{
+    Context, JoinGroup, LeaveGroup, MemberRef, ReportTopics, SilentMember, TopicReport,
+};
 use crate::continuity::fences_everything;
-use crate::event::{FreeCause, MemberJoined};
-use crate::state::{Group, Member};
-use crate::{Context, Event, Rejection, Reply, State};
+use crate::event::{Event, FreeCause, MemberJoined};
+use crate::rejection::Rejection;
+use crate::reply::Reply;
+use crate::state::{Group, Member, State};
 
 impl State {
     pub(super) fn join_group(&self, context: Context, join: &JoinGroup) -> Decided {

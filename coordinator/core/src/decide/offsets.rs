@@ -8,9 +8,11 @@ use tenure_model::{CommitSequence, Epoch, Home, NextOffset, Partition};
 use super::ownership::check_owner;
 use super::{Decided, Draft, Verdict, check_limit};
 use crate::command::{CommitOffsets, OffsetCommit, RewindOffset};
+use crate::event::Event;
 use crate::finished::lists_finished_records;
-use crate::state::PartitionState;
-use crate::{Event, Rejection, Reply, State};
+use crate::rejection::Rejection;
+use crate::reply::Reply;
+use crate::state::{PartitionState, State};
 
 /// What is committed so far, earlier lines of the same request included.
 #[derive(Clone, Copy)]

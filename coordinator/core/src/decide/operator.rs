@@ -12,12 +12,12 @@ use super::opinions::clear_verdicts;
 use super::ownership::find_partition;
 use super::target::{check_candidate, check_changes, check_room};
 use super::{Decided, Draft, Verdict, check_limit};
-use crate::command::{EvictMember, MovePartition, OperatorContext, RebalanceGroup};
-use crate::event::{FreeCause, OperatorAction};
+use crate::command::{Command, EvictMember, MovePartition, OperatorContext, RebalanceGroup};
+use crate::event::{Event, FreeCause, OperatorAction};
 use crate::intent::{Intent, IntentId, Scope, lift};
-use crate::reply::PlannedMove;
-use crate::state::Member;
-use crate::{Command, Event, Rejection, Reply, State};
+use crate::rejection::Rejection;
+use crate::reply::{PlannedMove, Reply};
+use crate::state::{Member, State};
 
 impl State {
     pub(super) fn move_partition(&self, wish: &MovePartition) -> Decided {

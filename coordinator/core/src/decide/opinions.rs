@@ -5,10 +5,11 @@ use tenure_model::{GroupEpoch, GroupId, MemberId, Partition};
 use super::operator::{Wish, acted, check_operator};
 use super::{Decided, Draft};
 use crate::command::OperatorContext;
+use crate::event::Event;
 use crate::opinion::{Finding, Objection, Outcome, Trial};
+use crate::reply::Reply;
 use crate::rollout::Override;
-use crate::state::Group;
-use crate::{Event, Reply, State};
+use crate::state::{Group, State};
 
 impl State {
     /// Ignores the findings that no longer apply. The leader derives the next ones from the state.

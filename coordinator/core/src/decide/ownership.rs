@@ -10,9 +10,10 @@ use super::{Decided, Draft, Verdict, check_limit};
 use crate::command::{
     AcknowledgeAcquired, Failure, GrantRef, OffsetCommit, Release, ReleasePartitions, ReleaseReason,
 };
-use crate::event::FreeCause;
-use crate::state::{Group, Ownership, PartitionState};
-use crate::{Event, Rejection, Reply, State};
+use crate::event::{Event, FreeCause};
+use crate::rejection::Rejection;
+use crate::reply::Reply;
+use crate::state::{Group, Ownership, PartitionState, State};
 
 impl State {
     /// Whether `member` holds `partition` now, revoking or not, at exactly `epoch`. This is the *verify* of an acquire.

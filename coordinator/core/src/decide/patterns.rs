@@ -16,8 +16,8 @@ use tenure_model::{Partition, PartitionIndex, TopicId, TopicName};
 
 use super::Draft;
 use crate::command::{ReportTopics, TopicReport};
-use crate::state::{Group, Ownership, Topic};
-use crate::{Event, State};
+use crate::event::Event;
+use crate::state::{Group, Ownership, State, Topic};
 
 impl State {
     /// Retires the deleted topics of a report, and removes those whose retention has passed.

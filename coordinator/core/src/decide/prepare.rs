@@ -2,7 +2,10 @@
 
 use super::Decided;
 use crate::command::AcknowledgePrepared;
-use crate::{Event, Rejection, Reply, State};
+use crate::event::Event;
+use crate::rejection::Rejection;
+use crate::reply::Reply;
+use crate::state::State;
 
 impl State {
     pub(super) fn acknowledge_prepared(&self, prepared: &AcknowledgePrepared) -> Decided {

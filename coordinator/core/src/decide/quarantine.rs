@@ -9,13 +9,12 @@ use tenure_model::{GroupId, MemberId, Partition};
 
 use super::Draft;
 use super::intents::set_intent;
-use crate::State;
 use crate::command::MemberRef;
 use crate::event::FreeCause;
 use crate::history::PastGrant;
 use crate::intent::{Intent, IntentId, Scope};
 use crate::loss::Ended;
-use crate::state::{Group, Member, PartitionState};
+use crate::state::{Group, Member, PartitionState, State};
 
 /// How often a quarantine doubles before it lasts `quarantine_ms`.
 const DOUBLINGS: usize = 5;

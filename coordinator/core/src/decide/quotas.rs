@@ -1,8 +1,9 @@
 //! Quotas of the whole cluster. They are settings of the cluster, so that all replicas refuse the same.
 
 use super::{Draft, Verdict};
-use crate::state::Group;
-use crate::{Event, Rejection, State};
+use crate::event::Event;
+use crate::rejection::Rejection;
+use crate::state::{Group, State};
 
 impl State {
     /// Refuses members that would make the state larger than the cluster's settings allow.

@@ -9,11 +9,11 @@ use super::operator::{Wish, acted, check_operator};
 use super::ownership::find_partition;
 use super::{Decided, Draft, check_limit};
 use crate::command::{AdvanceReset, ResetOffsets};
-use crate::event::OperatorAction;
-use crate::reply::PlannedMove;
+use crate::event::{Event, OperatorAction};
+use crate::rejection::Rejection;
+use crate::reply::{PlannedMove, Reply};
 use crate::reset::{OffsetReset, ResetStage};
-use crate::state::{Group, Ownership, PartitionState};
-use crate::{Event, Rejection, Reply, State};
+use crate::state::{Group, Ownership, PartitionState, State};
 
 impl State {
     pub(super) fn reset_offsets(&self, reset: &ResetOffsets) -> Decided {

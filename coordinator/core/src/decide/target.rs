@@ -6,8 +6,10 @@ use tenure_model::{GroupId, MemberId, Partition, TopicId};
 
 use super::{Decided, Draft, Verdict};
 use crate::command::{InstallTarget, TargetChange};
-use crate::state::Group;
-use crate::{Event, Rejection, Reply, State};
+use crate::event::Event;
+use crate::rejection::Rejection;
+use crate::reply::Reply;
+use crate::state::{Group, State};
 
 impl State {
     pub(super) fn install_target(&self, install: &InstallTarget) -> Decided {

@@ -13,8 +13,8 @@ use tenure_model::{GroupId, MemberId, TopicId, TopicName};
 
 use super::Draft;
 use crate::command::TopicReport;
-use crate::state::{Group, Topic};
-use crate::{Event, State};
+use crate::event::Event;
+use crate::state::{Group, State, Topic};
 
 impl State {
     /// Returns the reports that count, under the IDs by which the group knows their topics.

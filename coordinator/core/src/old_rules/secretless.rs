@@ -5,8 +5,8 @@
 
 use tenure_model::{GroupId, MemberId, Partition, SecretHash};
 
-use crate::Event;
 use crate::decide::Draft;
+use crate::event::Event;
 use crate::state::{Group, Member, PartitionState};
 
 /// Stands for an empty secret. It is the hash of no known secret.

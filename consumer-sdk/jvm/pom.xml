@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>tenure</groupId>
   <artifactId>tenure-parent</artifactId>
-  <version>0.1.7</version>
+  <version>0.1.8</version>
   <packaging>pom</packaging>
   <description>Kafka consumer services whose database writes are fenced and applied exactly once</description>
 

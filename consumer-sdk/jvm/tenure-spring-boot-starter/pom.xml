@@ -3,7 +3,7 @@
   <parent>
     <groupId>tenure</groupId>
     <artifactId>tenure-parent</artifactId>
-    <version>0.1.7</version>
+    <version>0.1.8</version>
   </parent>
   <artifactId>tenure-spring-boot-starter</artifactId>
   <description>Tenure for Spring Boot 3.5 and 4</description>

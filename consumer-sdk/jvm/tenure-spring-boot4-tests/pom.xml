@@ -3,7 +3,7 @@
   <parent>
     <groupId>tenure</groupId>
     <artifactId>tenure-parent</artifactId>
-    <version>0.1.7</version>
+    <version>0.1.8</version>
   </parent>
   <artifactId>tenure-spring-boot4-tests</artifactId>
   <description>The starter's tests, with the libraries of Spring Boot 4</description>

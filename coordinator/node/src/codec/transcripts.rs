@@ -43,7 +43,7 @@ const RELEASED: FeatureLevel = FeatureLevel(7);
 
 fn folder(level: FeatureLevel) -> PathBuf {
     // From the folder that tests run in: one that was compiled in may be another checkout's, which shares the target folder.
-    Path::new("core/tests/transcripts").join(format!("level-{level}"))
+    Path::new("../core/tests/transcripts").join(format!("level-{level}"))
 }
 
 /// Starts at `level`; each entry is one command.
@@ -120,7 +120,7 @@ fn every_event_kind_is_in_a_transcript() {
         covered.extend(text.lines().filter_map(|line| line.strip_prefix("  + ")).map(variant_name));
     }
 
-    let source = fs::read_to_string("core/src/event.rs").unwrap();
+    let source = fs::read_to_string("../core/src/event.rs").unwrap();
     let body = source.lines().skip_while(|line| *line != "pub enum Event {");
     let body = body.take_while(|line| *line != "}").filter_map(|line| line.strip_prefix("    "));
     let kinds: BTreeSet<&str> = body.map(variant_name).filter(|name| !name.is_empty()).collect();

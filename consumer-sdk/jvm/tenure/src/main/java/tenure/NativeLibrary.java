@@ -12,7 +12,7 @@ import java.util.Locale;
  */
 final class NativeLibrary {
   private static final String PROPERTY = "tenure.library";
-  private static final String VERSION = "0.1.7";
+  private static final String VERSION = "0.1.8";
 
   private static volatile boolean isLoaded;
 

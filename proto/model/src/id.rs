@@ -67,7 +67,7 @@ macro_rules! name {
             /// # Errors
             ///
             /// [`NameError`](crate::NameError) when it is empty, too long or has an invalid character.
-            pub fn new(text: &str) -> Result<Self, $crate::NameError> {
+            pub fn new(text: &str) -> Result<Self, $crate::id::NameError> {
                 $crate::id::check_name($what, text)?;
                 Ok(Self(text.into()))
             }
@@ -110,15 +110,15 @@ macro_rules! name {
         }
 
         impl TryFrom<&str> for $type {
-            type Error = $crate::NameError;
-            fn try_from(text: &str) -> Result<Self, $crate::NameError> {
+            type Error = $crate::id::NameError;
+            fn try_from(text: &str) -> Result<Self, $crate::id::NameError> {
                 Self::new(text)
             }
         }
 
         impl std::str::FromStr for $type {
-            type Err = $crate::NameError;
-            fn from_str(text: &str) -> Result<Self, $crate::NameError> {
+            type Err = $crate::id::NameError;
+            fn from_str(text: &str) -> Result<Self, $crate::id::NameError> {
                 Self::new(text)
             }
         }

@@ -35,6 +35,8 @@ fn check_safety(script: Script, facts: &Facts) {
     let unowned_ms_max = match script.twist {
         // Its partitions are reserved while a pod restarts.
         Twist::Static => 10_000,
+        // No other pod may read the topic meanwhile.
+        Twist::Restart if script.member_count == 1 => 10_000,
         // A unit moves as a whole, and so waits for the longest call in it.
         Twist::CoPartitioned => 310_000,
         Twist::Rejoin | Twist::Restore => 40_000,
@@ -248,6 +250,25 @@ mod one_release {
                 assert!(facts.verdict_count + facts.kept_count == 0, "{script:?}\n{facts:?}");
             }
         }
+    }
+
+    #[test]
+    fn deferrals_that_a_retry_passes_separate_two_lost_trials() {
+        let script = Script::rollout(Release::Unchanged, 81_013);
+        let rollout = script.rollout.map(|rollout| Rollout {
+            noise: Noise::Throttled,
+            records_per_minute: 1_200,
+            event_ms: 240_000,
+            ..rollout
+        });
+
+        let script =
+            Script { twist: Twist::Autoscale, member_count: 3, share: 4, rollout, ..script };
+        let facts = script.play();
+
+        let is_lost = |one: &Finding| matches!(one, Finding::TrialEnded(_, Outcome::Succeeded));
+        assert!(facts.findings.iter().filter(|(.., one)| is_lost(one)).count() >= 2, "{facts:?}");
+        assert_eq!(facts.verdict_count, 0, "{facts:?}");
     }
 
     #[test]

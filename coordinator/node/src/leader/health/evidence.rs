@@ -368,7 +368,10 @@ impl Evidence {
             (Some(_), Outcome::Succeeded) => {
                 member.score.failures.lost_trials += 1.0;
                 member.score.last_lost_trial = Some((now, trial.clone()));
-                member.score.has_relapsed = progress.is_some_and(|progress| progress.is_relapse);
+
+                // A throttled API defers attempts at random. The samples in between then pass on the member's own retries.
+                let is_next = !trial.is_rejection || member.score.sample_count <= 1;
+                member.score.has_relapsed = is_next && progress.is_some_and(|it| it.is_relapse);
                 member.score.sample_count = 0;
             }
             (Some(_), Outcome::Recovered) => {}

@@ -173,8 +173,8 @@ impl<H: Home> Drop for Session<'_, H> {
         if let Some(called) = self.called.filter(|_| is_cancelled) {
             tracing::warn!(
                 topic = %called.first.topic, partition = %called.first.partition.index, offset = %called.offset(),
-                "a call of the handler was cancelled and will be repeated, because it has outlasted its grant, the \
-                 drain deadline of a pause, a fence or a hanging member, or TENURE_SHUTDOWN_TIMEOUT"
+                "a call of the handler was cancelled, because its partition had to move or stop; the next owner \
+                 repeats it, unless an operator has skipped the record"
             );
         }
 

@@ -49,7 +49,7 @@ fn lagging_group_is_first_and_not_green_and_its_member_is_named() {
         until("named lag", || {
             let text = said(&dev.run(command));
             text.contains("slow is ")
-                && text.contains("records behind, most on parcels/1; the lag grew by")
+                && text.contains("records behind, led by parcels/1; the lag grew by")
         });
     }
     let problem = r#"tenure_group_problem{group="shipping",problem="lagging"}"#;

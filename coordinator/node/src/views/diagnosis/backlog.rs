@@ -29,7 +29,7 @@ impl Known<'_> {
         let name = partition_name(self.state, self.id, largest);
         let (problem, trend) = trend(records, growth);
         let who = self.who(member);
-        let mut cause = format!("{who} is {records} records behind, most on {name}; {trend}");
+        let mut cause = format!("{who} is {records} records behind, led by {name}; {trend}");
 
         let mut advice = "wait".to_owned();
         let bottleneck = bottleneck::find(status, largest, records);

@@ -885,7 +885,7 @@ const CASES: &[Case] = &[
     (
         |scene| scene.lag(Some(900)),
         Problem::Lagging,
-        "ann is 4500000 records behind, most on orders/0; the lag grew by 900 in 30 s",
+        "ann is 4500000 records behind, led by orders/0; the lag grew by 900 in 30 s",
     ),
     (|scene| scene.lag(Some(0)), Problem::Lagging, "has not fallen in 30 s"),
     (|scene| scene.lag(Some(-900)), Problem::Lagging, "fell by only 900"),

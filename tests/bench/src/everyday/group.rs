@@ -70,11 +70,14 @@ fn command(endpoints: &Endpoints<'_>, program: Program) -> Result<Command, Bench
         Program::Rust
         | Program::RustBefore
         | Program::NoDatabase
+        | Program::NoDatabaseTuned
         | Program::Kafka
         | Program::TunedEager
         | Program::TunedCooperative => {
             let mut command = endpoints.rust("everyday")?;
             command.env(PROGRAM, serde_json::to_string(&program)?);
+            command
+                .envs((program == Program::NoDatabaseTuned).then_some(("TENURE_LEASE_TTL", "3s")));
             Ok(command)
         }
     }

@@ -48,6 +48,8 @@ pub enum Program {
     SpringBefore,
     /// A Rust service without a database, whose handler writes to PostgreSQL as to any other system.
     NoDatabase,
+    /// The same with a lease of 3 s.
+    NoDatabaseTuned,
     /// An unfenced member of a Kafka group, with the protocol of KIP-848.
     Kafka,
     /// A fenced member with short timeouts, whose rebalances stop all partitions.
@@ -66,11 +68,11 @@ impl Program {
     }
 
     pub(super) const fn waits_for_its_lease(self) -> bool {
-        self.has_step() || matches!(self, Self::NoDatabase)
+        self.has_step() || matches!(self, Self::NoDatabase | Self::NoDatabaseTuned)
     }
 
     pub(super) const fn is_fenced(self) -> bool {
-        !matches!(self, Self::Kafka | Self::NoDatabase)
+        !matches!(self, Self::Kafka | Self::NoDatabase | Self::NoDatabaseTuned)
     }
 
     /// How long its members run before the first event. The JIT compiler would otherwise count as a pause.
@@ -90,7 +92,7 @@ pub(super) async fn run(program: Program) -> Result<(), BenchError> {
             let topic = Topic::<f64>::json(topic).before(STEP_COUNT, wait);
             Ok(Service::from_env(&group)?.on(topic, store).run().await?)
         }
-        Program::NoDatabase => {
+        Program::NoDatabase | Program::NoDatabaseTuned => {
             let service = Service::from_env(&group)?.with_state(Arc::new(connect().await?));
             Ok(service.on(topic, store_unfenced).run().await?)
         }

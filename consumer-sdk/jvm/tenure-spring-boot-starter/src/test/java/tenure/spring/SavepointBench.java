@@ -23,7 +23,7 @@ import org.springframework.transaction.annotation.Transactional;
 
 /**
  * Compares listeners without {@code @Transactional} with their annotated forms. {@code
- * tests/bench/README.md} has the command and the method.
+ * docs/reference/benchmarks.md} has the command and the method.
  */
 public final class SavepointBench {
   private static final double RATIO_MIN = 0.8;

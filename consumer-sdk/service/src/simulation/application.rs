@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, ready};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tenure_sdk::sink::BoxError;
 use tenure_sdk::source::Record;
@@ -25,6 +25,8 @@ pub(super) enum Kind {
     /// Also updates a row that other partitions update.
     Counter(u32),
     Slow(Duration),
+    /// Its decoder takes this long for the batch, as on a busy thread of Python, and so does its handler.
+    SlowToDecode(Duration),
     Undecodable,
     RejectedBefore,
     DeferredBefore,
@@ -92,7 +94,7 @@ impl Application {
 
         match self.kind(record) {
             Kind::Counter(key) => tx.open.lock(&format!("row {key}"), Mode::Exclusive).await?,
-            Kind::Slow(duration) => sleep(duration).await,
+            Kind::Slow(duration) | Kind::SlowToDecode(duration) => sleep(duration).await,
             Kind::Fails(code) => return Err(code.into()),
             Kind::HangsInHandler => pending().await,
             Kind::RejectedByHandler => return Ok(false),
@@ -115,8 +117,12 @@ impl Route<Tx> for Application {
         &'a self,
         records: &'a [Arc<Delivery>],
     ) -> BoxFuture<'a, Vec<Result<Value, BoxError>>> {
-        let values = records.iter().map(|record| valid_if(self.kind(record) != Kind::Undecodable));
-        Box::pin(ready(values.collect()))
+        Box::pin(async move {
+            if let Kind::SlowToDecode(duration) = self.kind(&records[0]) {
+                sleep(duration).await;
+            }
+            records.iter().map(|record| valid_if(self.kind(record) != Kind::Undecodable)).collect()
+        })
     }
 
     fn options(&self) -> &RouteOptions {

@@ -96,14 +96,16 @@ pub(super) fn failover_that_loses_commits_loses_no_record() {
                     true => Kind::Paused(Duration::from_secs(15)),
                     false => Kind::Slow(millis(draw((seed, offset), 60))),
                 };
-            let world = open(seed, 1, 0.0, keyed(stream("a", 1, 10, 20), key_count, kinds));
+
+            // An owner notices a failover at its next write, so the records outlast the last one.
+            let world = open(seed, 1, 0.0, keyed(stream("a", 1, 10, 30), key_count, kinds));
             for round in 0..20 {
                 pass(1).await;
                 world.database.fail_over(millis(draw((seed, round), 300))).await;
             }
             pass(120).await;
 
-            assert_complete(&world, "a", 2000);
+            assert_complete(&world, "a", 3000);
             assert_occurred("TN006", world.count("TN006"));
         }
     });
@@ -144,6 +146,21 @@ fn key_that_is_down_or_paused_delays_and_repeats_no_other_through_deployments() 
 
         pass(30).await;
         assert_complete(&world, "a", 5000);
+    });
+}
+
+#[test]
+fn planned_move_passes_no_record_that_is_being_decoded() {
+    simulate(async |seed| {
+        let kinds = |_, _| Kind::SlowToDecode(millis(300));
+        let world = open(seed, 2, 0.0, keyed(stream("a", 1, 100, 20), 50, kinds));
+        for round in 1..15 {
+            sleep(millis(500 + draw((seed, round), 1000))).await;
+            world.hand_over("a", 0, round % 2).await;
+        }
+        pass(60).await;
+
+        assert_complete(&world, "a", 200);
     });
 }
 

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use super::application::Kind;
 use super::scenarios::{
     assert_committed, assert_occurred, assert_within, backlog, draw, in_both_modes, pass, start,
-    with,
+    stream, with,
 };
 use super::world::{Topic, World};
 
@@ -59,6 +59,22 @@ fn planned_moves_repeat_no_step_of_independent_records() {
 
         assert_committed(&world.audit("a"), 600);
         assert_eq!(world.steps.lock().len(), 600);
+    });
+}
+
+#[test]
+fn planned_move_passes_no_record_that_waits_to_be_decoded() {
+    in_both_modes(async |seed, shares| {
+        let topic =
+            with_steps(stream("a", 4, 250, 20), |_, _| Kind::Slow(Duration::from_millis(120)));
+        let world = start(seed, shares, 2, 0.0, vec![Topic { is_parallel: false, ..topic }]);
+        for round in 1..20 {
+            sleep(Duration::from_millis(draw((seed, round), 1000).into())).await;
+            world.hand_over("a", 0, round % 2).await;
+        }
+        pass(60).await;
+
+        assert_committed(&world.audit("a"), 80);
     });
 }
 

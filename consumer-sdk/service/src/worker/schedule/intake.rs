@@ -33,8 +33,8 @@ pub(super) struct Decoded {
     items: Vec<Item>,
     /// The offset after these records, if they come from the topic.
     position: Option<NextOffset>,
-    /// Why the records after them cannot enter the window.
-    stop: Option<BoxError>,
+    /// The result of the run, if the records after them cannot enter the window.
+    stop: Option<Result<(), BoxError>>,
 }
 
 impl<'a, X: Transaction> Scheduler<'a, '_, X> {
@@ -157,7 +157,7 @@ impl<'a, X: Transaction> Scheduler<'a, '_, X> {
                     records.retain(|record| !known.contains(&record.idempotency_key()));
                     decode(context, ending, records, None).await
                 }
-                Err(error) => Decoded { items: Vec::new(), position: None, stop: Some(error) },
+                Err(error) => Decoded { items: Vec::new(), position: None, stop: Some(Err(error)) },
             })
         }));
     }
@@ -208,8 +208,9 @@ impl<'a, X: Transaction> Scheduler<'a, '_, X> {
         let passed = Vec::from_iter(passed.into_iter().map(|id| self.window.finish(id).item));
         self.context.note_passed(&passed);
 
-        if let Some(error) = stop {
-            self.intake = Intake::Closed(Err(error));
+        // The feed is now beyond records that have not entered the window. An open intake would pass them as a gap.
+        if let Some(result) = stop {
+            self.intake = Intake::Closed(result);
         }
     }
 }
@@ -231,8 +232,8 @@ async fn decode<X: Transaction>(
     };
     let (mut items, mut stop) = tokio::select! {
         biased;
-        decoded = decoded => decoded,
-        () = ending => (Vec::new(), None),
+        (items, error) = decoded => (items, error.map(Err)),
+        () = ending => (Vec::new(), Some(Ok(()))),
     };
 
     // Without a database, the decoder must run again after the pause.
@@ -241,7 +242,7 @@ async fn decode<X: Transaction>(
     };
     if let Some((at, pause)) = items.iter().enumerate().find_map(pause_at) {
         items.truncate(at);
-        stop = Some(pause);
+        stop = Some(Err(pause));
     }
 
     let position = position.map(|position| offsets.get(items.len()).copied().unwrap_or(position));

@@ -6,6 +6,7 @@ mod pauses;
 mod startup;
 mod steps;
 mod stored;
+mod trials;
 
 use std::sync::{Arc, Mutex};
 

@@ -90,7 +90,7 @@ pub(super) struct Window<T> {
     is_abandoned: bool,
     /// The records that have failed at their first attempt since the last success.
     failure_streak: u32,
-    /// During an outage, when the next record may start.
+    /// During an outage, when the next record other than the oldest may start.
     probe_at: Option<Instant>,
     probe_count: u32,
 }
@@ -153,17 +153,20 @@ impl<T> Window<T> {
 
     /// The record of `stage` that may start now.
     pub(super) fn next(&self, stage: Stage, now: Instant) -> Option<Id> {
-        let mut ready = self.ready[stage as usize].range(..self.start_limit);
-        match self.probe_at {
-            None => ready.next().copied(),
-            // The oldest records may all be of keys that are down, whereas the newest one shows whether others work.
-            Some(at) => ready.next_back().copied().filter(|_| at <= now),
-        }
+        let ready = &self.ready[stage as usize];
+        let mut allowed = ready.range(..self.start_limit).copied();
+        let Some(probe_at) = self.probe_at else { return allowed.next() };
+
+        // A broken release fails at every record. Only the one at the offset can get a trial, and only while it is retried.
+        let oldest = self.oldest().filter(|id| *id < self.start_limit && ready.contains(id));
+
+        // The oldest records may all be of keys that are down, whereas the newest one shows whether others work.
+        oldest.or_else(|| allowed.next_back().filter(|_| probe_at <= now))
     }
 
     pub(super) fn start(&mut self, id: Id, now: Instant) -> &T {
         self.newest_started = self.newest_started.max(id);
-        if self.probe_at.is_some() {
+        if self.probe_at.is_some() && self.oldest() != Some(id) {
             self.probe_count += 1;
             self.probe_at = Some(now + PROBES.length(self.probe_count));
         }
@@ -358,6 +361,11 @@ impl<T> Window<T> {
         })
     }
 
+    /// The record at the offset.
+    fn oldest(&self) -> Option<Id> {
+        self.by_offset.values().next().copied()
+    }
+
     fn make_ready(&mut self, id: Id) {
         if let Some(ready) = self.ready.get_mut(self.records[&id].arrival.stage as usize) {
             ready.insert(id);
@@ -465,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn streak_of_failing_records_leaves_one_probe_at_a_time_until_a_success() {
+    fn streak_of_failing_records_leaves_the_oldest_and_one_probe_until_a_success() {
         let now = Instant::now();
         let mut window = window(&"-".repeat(30), Stage::Call);
         for id in 1..=10 {
@@ -474,10 +482,10 @@ mod tests {
         }
 
         assert!(start_all(&mut window, Stage::Call, now).is_empty());
-        assert_eq!(start_all(&mut window, Stage::Call, now + SECOND), [30]);
+        assert_eq!(start_all(&mut window, Stage::Call, now + SECOND), [1, 30]);
 
         window.note_success();
-        assert_eq!(start_all(&mut window, Stage::Call, now + SECOND).len(), 29);
+        assert_eq!(start_all(&mut window, Stage::Call, now + SECOND).len(), 28);
     }
 
     #[test]

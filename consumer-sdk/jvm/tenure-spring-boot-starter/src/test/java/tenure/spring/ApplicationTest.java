@@ -358,7 +358,7 @@ class ApplicationTest extends World {
 
   /** Its types differ between Spring Boot 3 and 4. */
   private static List<String> metersOfTheGuide() throws IOException {
-    var guide = Files.readString(Path.of("../docs/develop/spring.md"));
+    var guide = Files.readString(Path.of("../../docs/develop/spring.md"));
     return Pattern.compile("tenure\\.consumer\\.[a-z.]+")
         .matcher(guide)
         .results()

@@ -129,7 +129,7 @@ class OnSecuredBroker extends World {
 
   /** Takes the script and the property from the guide. */
   private Map<String, Object> recipe() throws Exception {
-    var guide = Files.readString(Path.of("../docs/develop/spring.md"));
+    var guide = Files.readString(Path.of("../../docs/develop/spring.md"));
     var blocks = guide.substring(guide.indexOf("### Amazon MSK")).split("```\\w*", -1);
     var property = blocks[3].strip().replace("spring.kafka.consumer.properties.", "").split("=", 2);
 

@@ -19,6 +19,7 @@ from sqlalchemy import StaticPool, create_engine, event, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
 from tenure import Error, Message, Reject, RetryAfter, Service, Skip
+from tenure._wires import asyncpg as asyncpg_wire
 from tenure.testing import Drill
 
 import stacks
@@ -698,6 +699,7 @@ import tenure
 from sqlalchemy import text
 from sqlalchemy.ext.asyncio import AsyncSession
 from sqlalchemy.orm import Session
+from tenure._wires import asyncpg as asyncpg_wire
 from tenure.testing import Drill
 
 def blocking(_, tx: Session): print(tx.bind.engine.driver)
@@ -792,3 +794,25 @@ def test_too_many_parameters_are_no_outage(db: Database, stack: stacks.Stack) ->
             raise Reject("too large") from error
 
     assert [letter.reason for letter in drill(db, stack, body).dead_letters] == ["too large"]
+
+
+def test_discarded_asyncpg_connection_completes_its_cancel_request(db, monkeypatch):
+    monkeypatch.setattr(asyncpg_wire, "CANCEL_WAIT_SECONDS", TIMEOUT)
+    sleeping = (
+        "SELECT count(*) FROM pg_stat_activity "
+        "WHERE datname = current_database() AND wait_event = 'PgSleep'"
+    )
+
+    async def cancel_and_discard():
+        connection = await asyncpg.connect(db.url)
+        statement = asyncio.create_task(connection.execute("SELECT pg_sleep(3600)"))
+        await asyncio.to_thread(db.reaches, sleeping, 1)
+
+        statement.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await statement
+        await asyncpg_wire.AsyncpgWire(connection).discard()
+
+    asyncio.run(cancel_and_discard())
+
+    db.reaches(sleeping, 0)

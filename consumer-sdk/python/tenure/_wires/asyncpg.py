@@ -18,6 +18,8 @@ from .._native import Error, split_script
 from . import CONNECTION_FAILURE, Rows, Wire
 from .asyncpg_protocol import WatchedProtocol
 
+CANCEL_WAIT_SECONDS = 1
+
 COPY_ESCAPES = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 
 # asyncpg reports these outages with Python's own exceptions. The first match gives the SQLSTATE.
@@ -115,7 +117,13 @@ class AsyncpgWire(Wire):
             self.raw.terminate()
 
     async def discard(self) -> None:
-        self.interrupt()
+        # A handler's timeout has left a cancel request under way. terminate() would cut it short,
+        # at which PgBouncer 1.18 exits.
+        try:
+            if requests := self.connection._cancellations:
+                await asyncio.wait(requests, timeout=CANCEL_WAIT_SECONDS)
+        finally:
+            self.interrupt()
 
     def after_fork(self) -> None:
         super().after_fork()

@@ -193,6 +193,8 @@ pub struct Usage {
     pub needs_own_transaction: bool,
     /// For [`write_separately`]: whether rows may have committed if the commit finds that the transaction has ended.
     pub is_exposed: bool,
+    /// For the same: whether a failed statement has already shown that.
+    pub has_ended: bool,
 }
 
 /// A database or the coordinator. All PostgreSQL drivers share one implementation.
@@ -417,9 +419,11 @@ pub fn write_separately<'a, S: FenceStore<Transaction: Transaction>>(
             return Err(SinkError::from_handler(error, |link| FenceStore::classify(store, link)));
         }
 
-        let is_exposed = transaction.usage().is_exposed;
+        // After a caught outage, the commit may be refused before the database could report an earlier one.
+        let Usage { is_exposed, has_ended, .. } = transaction.usage();
         let committed = transaction.commit(next).await;
-        if is_exposed && committed.as_ref().is_err_and(SinkError::is_ended_by_handler) {
+        if has_ended || is_exposed && committed.as_ref().is_err_and(SinkError::is_ended_by_handler)
+        {
             report_unfenced(&[&work]);
         }
         committed

@@ -77,6 +77,7 @@ impl Transaction for Tx {
             has_queued: false,
             needs_own_transaction: self.has_refused_connection(),
             is_exposed: self.is_exposed(),
+            has_ended: self.has_ended(),
         }
     }
 

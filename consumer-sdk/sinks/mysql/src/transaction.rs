@@ -201,6 +201,13 @@ impl MysqlTransaction {
         self.is_exposed
     }
 
+    /// Whether [`MysqlTransaction::may_have_committed`] has returned true.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.has_ended == Some(true)
+    }
+
     /// Whether such a handler has ended the transaction. The transaction cannot commit afterwards.
     #[doc(hidden)]
     pub async fn may_have_committed(&mut self) -> bool {
@@ -211,7 +218,7 @@ impl MysqlTransaction {
             let checked = answer_within(self.limit, check, of_fence).await;
             self.has_ended = Some(checked.is_err_and(|error| error.is_ended_by_handler()));
         }
-        self.has_ended == Some(true)
+        self.has_ended()
     }
 
     /// Fails if the connection is lost, and the handler may have met that without the sink's knowledge.
@@ -336,7 +343,7 @@ impl MysqlTransaction {
         let (limit, reconnect) = (self.limit, Arc::clone(&self.reconnect));
 
         // The handler has ignored the error of the statement that found this.
-        if self.has_ended == Some(true) {
+        if self.has_ended() {
             return Err(ended_by_sqlx());
         }
 

@@ -1,7 +1,7 @@
 //! Operators' commands for the letters of a service without a database.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -191,6 +191,33 @@ fn record_with_the_headers_of_a_letter_is_retried_as_itself_and_a_slow_call_is_n
     endpoint.is_fixed.store(true, Ordering::Relaxed);
     assert!(retry.wait().unwrap().success());
     assert_eq!(endpoint.delivered(), *endpoint.refused.lock().unwrap());
+}
+
+#[test]
+fn letter_whose_decoder_panics_becomes_a_new_one_and_the_next_retry_works() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let letters = Output::new(pipeline.kafka, 1, &[]);
+    pipeline.send(0, "key", Some("1"));
+    pipeline.flush();
+
+    let call_count = AtomicUsize::new(0);
+    let decode = move |_: Message| {
+        let number = call_count.fetch_add(1, Ordering::Relaxed);
+        async move {
+            assert_ne!(number, 1, "the decoder gives up");
+            if number == 0 { Err(reject("unreadable")) } else { Ok(1) }
+        }
+    };
+    let endpoint = Arc::new(Endpoint { is_fixed: true.into(), ..Endpoint::default() });
+    let service = pipeline.service(&[(TOPIC, &letters.topic)]).with_state(Arc::clone(&endpoint));
+    let _running = start(service.on(Topic::decoded(&pipeline.name, decode), deliver));
+
+    for expected_count in [0, 1] {
+        count_reaches(&pipeline, 1);
+        let mut retry = Route::Cluster.command(&pipeline, "retry");
+        let output = retry.args(["--all", "-r", "test"]).output().unwrap();
+        assert_eq!(endpoint.delivered().len(), expected_count, "{}", printed(&output));
+    }
 }
 
 #[test]

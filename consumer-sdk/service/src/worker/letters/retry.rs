@@ -1,7 +1,9 @@
 //! Passes a letter from a topic to the handler of its record.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use tenure_sdk::finished::Marker;
 use tenure_sdk::grant::Grant;
 use tenure_sdk::sink::{BoxError, SinkError, describe};
@@ -27,7 +29,12 @@ impl<X: Transaction> Worker<X> {
         let record = Delivery::new(record.clone(), &Arc::new(grant), Origin::Letter, u32::MAX);
 
         tracing::debug!(topic = %record.topic, id = record.idempotency_key(), "retrying a dead letter");
-        let error = self.handle_letter(&record).await.err()?;
+
+        // The record was skipped because its decoder panics. A panic here would end all requests for letters.
+        let handled = AssertUnwindSafe(self.handle_letter(&record)).catch_unwind().await;
+        let error = handled
+            .unwrap_or_else(|_| Err("the decoder or the before step panicked".into()))
+            .err()?;
         match Fate::of(&error, &self.home, &record) {
             Some(Fate::Skipped) => None,
             Some(Fate::Letter(reason) | Fate::Deferred(_, reason)) => Some(reason),

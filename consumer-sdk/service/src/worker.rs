@@ -401,7 +401,9 @@ impl<X: Transaction> Worker<X> {
             input.stop_tracking();
         }
         if owner.topic.is_scheduled() || !markers.rows.is_empty() {
-            owner.schedule(input, Vec::new(), markers, due.as_deref(), &ending).boxed().await?;
+            // A window that only passes markers must end, which it would not while records remain due.
+            let due = due.as_deref().filter(|_| owner.topic.is_scheduled());
+            owner.schedule(input, Vec::new(), markers, due, &ending).boxed().await?;
         }
         if owner.topic.is_scheduled() || input.ending().is_some() {
             return Ok(());

@@ -57,7 +57,10 @@ impl<'a, X: Transaction> Scheduler<'a, '_, X> {
     pub(super) fn is_full(&self) -> bool {
         let capacity = self.capacity();
         let (record_count, size_bytes) = self.window.size();
-        record_count >= capacity.records || size_bytes >= capacity.bytes || self.is_metadata_full
+
+        // An earlier owner's ranges fill the metadata, and only further records can merge them.
+        let is_metadata_full = self.is_metadata_full && self.window.unfinished_count() > 0;
+        record_count >= capacity.records || size_bytes >= capacity.bytes || is_metadata_full
     }
 
     fn may_read(&self) -> bool {

@@ -63,6 +63,7 @@ pub(super) struct Arrival<T> {
 struct Pending<T> {
     arrival: Arrival<T>,
     first_start: Option<Instant>,
+    last_start: Option<Instant>,
     failure_count: u32,
     /// Why its last attempt did not finish it.
     cause: Option<BlockCause>,
@@ -137,8 +138,10 @@ impl<T> Window<T> {
             queue.len() == 1
         });
 
-        self.records
-            .insert(id, Pending { arrival, first_start: None, failure_count: 0, cause: None });
+        self.records.insert(
+            id,
+            Pending { arrival, first_start: None, last_start: None, failure_count: 0, cause: None },
+        );
         if is_first {
             self.make_ready(id);
         }
@@ -159,9 +162,12 @@ impl<T> Window<T> {
 
         // A broken release fails at every record. Only the one at the offset can get a trial, and only while it is retried.
         let oldest = self.oldest().filter(|id| *id < self.start_limit && ready.contains(id));
+        if oldest.is_some() || now < probe_at {
+            return oldest;
+        }
 
-        // The oldest records may all be of keys that are down, whereas the newest one shows whether others work.
-        oldest.or_else(|| allowed.next_back().filter(|_| probe_at <= now))
+        // The oldest records may all be of keys that are down, so the probes begin with the newest, and reach each in turn.
+        allowed.rev().min_by_key(|id| self.records[id].last_start)
     }
 
     pub(super) fn start(&mut self, id: Id, now: Instant) -> &T {
@@ -173,6 +179,7 @@ impl<T> Window<T> {
 
         let record = self.records.get_mut(&id).expect("only a record of the window is ready");
         record.first_start.get_or_insert(now);
+        record.last_start = Some(now);
         self.ready[record.arrival.stage as usize].remove(&id);
         &record.arrival.item
     }
@@ -486,6 +493,26 @@ mod tests {
 
         window.note_success();
         assert_eq!(start_all(&mut window, Stage::Call, now + SECOND).len(), 28);
+    }
+
+    #[test]
+    fn probes_reach_the_records_between_those_that_keep_failing() {
+        let mut now = Instant::now();
+        let mut window = window(&"-".repeat(40), Stage::Call);
+        for id in 1..=10 {
+            window.start(id, now);
+            window.fail(id, "down".into(), now);
+        }
+
+        let mut started = BTreeSet::new();
+        for _ in 0..30 {
+            now += SECOND;
+            for id in start_all(&mut window, Stage::Call, now) {
+                window.fail(id, "down".into(), now);
+                started.insert(id);
+            }
+        }
+        assert!((11..=40).all(|id| started.contains(&id)), "{started:?}");
     }
 
     #[test]

@@ -165,7 +165,13 @@ impl Known<'_> {
                 call.offset,
                 seconds(call.running_ms)
             );
-            next += &format!("\n{} cancels the call sooner", self.change("pause", Some(name), &[]));
+
+            // A skip or a reset has already limited the drain as a pause would.
+            let paused_end = self.state.time.after(self.state.settings.drain_deadline_ms);
+            if self.group.deadlines.end(&Deadline::Drain(partition)) > Some(paused_end) {
+                let pause = self.change("pause", Some(name), &[]);
+                next += &format!("\n{pause} cancels the call sooner");
+            }
         }
         Diagnosis::new(Problem::Releasing, cause, next)
     }

@@ -247,7 +247,9 @@ impl Reset<'_> {
 
             let pending = after.partitions.iter().filter(|info| is_pending(info)).count();
             if pending > 0 {
-                let why = obstacle(after).unwrap_or("the owners have not applied it yet");
+                let why = obstacle(after).unwrap_or(
+                    "the owners have not applied it yet; a running call can delay that until the drain deadline",
+                );
                 line(format_args!(
                     "pending for {pending} of {}: {why}",
                     count(after.partitions.len(), "partition")

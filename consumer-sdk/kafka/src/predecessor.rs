@@ -107,7 +107,7 @@ impl KafkaPredecessor {
         match &self.observed().borrow().membership {
             Membership::Empty { since, exists } => Ok((*since, *exists)),
             Membership::Active { member_count } => Err(format!(
-                "waiting for Kafka group {name} to become empty (members: {member_count})"
+                "waiting for Kafka group {name} to become empty (members: {member_count}), as is expected until its last consumer stops"
             )),
             Membership::Unknown { error } => {
                 Err(format!("cannot describe Kafka group {name}: {error}"))

@@ -699,7 +699,6 @@ import tenure
 from sqlalchemy import text
 from sqlalchemy.ext.asyncio import AsyncSession
 from sqlalchemy.orm import Session
-from tenure._wires import asyncpg as asyncpg_wire
 from tenure.testing import Drill
 
 def blocking(_, tx: Session): print(tx.bind.engine.driver)

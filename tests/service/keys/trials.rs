@@ -24,7 +24,8 @@ fn fixed_release_takes_over_a_partition_whose_keys_all_fail() {
     let records = Vec::from_iter(keys.iter().map(String::as_str).zip(0..));
     let Some(pipeline) = pipeline_with(&records) else { return };
     let service = |calls: &Calls| pipeline.service(&[]).with_state(calls.clone());
-    let (failed, delivered) = (Calls::default(), Calls::default());
+    let failed = Calls::default();
+    let delivered = Calls::default();
 
     let _broken = start(service(&failed).on(parallel(&pipeline), fail));
     failed.wait_for(RECORD_COUNT - 1, 1);

@@ -23,6 +23,9 @@ final class ExactValues {
   /** Expanding a larger exponent would take too long. */
   private static final int DIGITS_MAX = 1000;
 
+  /** A number of this length without an exponent is in the range of a long and of a float. */
+  private static final int SHORT_LENGTH_MAX = 18;
+
   private static final int SHOWN_MAX = 60;
   private static final Set<String> NON_FINITE = Set.of("NaN", "Infinity", "-Infinity");
 
@@ -30,8 +33,8 @@ final class ExactValues {
 
   static SimpleModule module() {
     SimpleModule module = new SimpleModule();
-    add(module, literal -> integer(literal).longValueExact(), Long.class, long.class);
-    add(module, literal -> integer(literal).intValueExact(), Integer.class, int.class);
+    add(module, ExactValues::whole, Long.class, long.class);
+    add(module, literal -> Math.toIntExact(whole(literal)), Integer.class, int.class);
     add(module, literal -> integer(literal).shortValueExact(), Short.class, short.class);
     add(module, literal -> integer(literal).byteValueExact(), Byte.class, byte.class);
     add(module, literal -> binary(literal, Double::valueOf), Double.class, double.class);
@@ -73,6 +76,27 @@ final class ExactValues {
     throw new ArithmeticException();
   }
 
+  /** Whether {@code literal} is a short number with this many decimal points and no exponent. */
+  private static boolean isShort(String literal, int pointCount) {
+    int first = literal.startsWith("-") ? 1 : 0;
+    int foundCount = 0;
+    for (int at = first; at < literal.length(); at++) {
+      char each = literal.charAt(at);
+      if (each == '.') {
+        foundCount++;
+      } else if (each < '0' || each > '9') {
+        return false;
+      }
+    }
+
+    boolean hasDigit = literal.length() > first + foundCount;
+    return hasDigit && foundCount == pointCount && literal.length() <= SHORT_LENGTH_MAX;
+  }
+
+  private static long whole(String literal) {
+    return isShort(literal, 0) ? Long.parseLong(literal) : integer(literal).longValueExact();
+  }
+
   private static BigInteger integer(String literal) {
     BigDecimal number = decimal(literal).stripTrailingZeros();
     if (number.scale() > 0) {
@@ -86,7 +110,7 @@ final class ExactValues {
 
   /** A fraction is rounded, as its producer expects. An integer must not change. */
   private static <T extends Number> T binary(String literal, Function<String, T> parse) {
-    if (NON_FINITE.contains(literal)) {
+    if (isShort(literal, 1) || NON_FINITE.contains(literal)) {
       return parse.apply(literal);
     }
 
@@ -118,10 +142,12 @@ final class ExactValues {
 
   /** A driver would store an unpaired surrogate as a question mark. */
   static String text(String literal) {
-    for (int at = 0; at < literal.length(); at += Character.charCount(literal.codePointAt(at))) {
-      int each = literal.codePointAt(at);
-      if (each >= Character.MIN_SURROGATE && each <= Character.MAX_SURROGATE) {
-        throw new IllegalArgumentException("has a hex escape that is half of a character");
+    for (int at = 0; at < literal.length(); at++) {
+      if (Character.isSurrogate(literal.charAt(at))) {
+        if (Character.isBmpCodePoint(literal.codePointAt(at))) {
+          throw new IllegalArgumentException("has a hex escape that is half of a character");
+        }
+        at++;
       }
     }
     return literal;

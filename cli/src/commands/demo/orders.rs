@@ -100,11 +100,11 @@ impl Production {
     }
 }
 
-/// Each partition holds the orders of one customer, numbered from 0.
+/// Each partition holds the orders of one customer, numbered from 0. The customer is the key.
 fn order(partition: PartitionIndex, number: u64) -> NewRecord {
     let (index, cents) = (partition.get(), 250 * (1 + number % 8));
     let value = format!(r#"{{"order": {number}, "customer": "c{index}", "cents": {cents}}}"#);
-    NewRecord::new(partition, &format!("order-{index}-{number}"), &value)
+    NewRecord::new(partition, &format!("c{index}"), &value)
 }
 
 async fn create_topic(bootstrap: &str, name: &str, partitions: u16) -> Result<(), String> {

@@ -35,7 +35,8 @@ fn undo_is_refused_after_another_reset_and_shows_that_one() {
 
 #[test]
 fn reset_ends_with_what_the_owner_has_done() {
-    let Some(opened) = open_page(&["ann"], 1) else { return };
+    // With one partition, a topic in memory has the ID of a lock, which has no earliest record.
+    let Some(opened) = open_page(&["ann"], 2) else { return };
     let OpenPage { browser, dev, source, .. } = &opened;
     let advance_to = |offset: u64| {
         for _ in 0..10 {
@@ -49,7 +50,7 @@ fn reset_ends_with_what_the_owner_has_done() {
     browser.shows(".preview", "repeats up to 10 offsets");
     browser.shows(".preview", "These numbers change while the group runs");
     advance_to(20);
-    browser.confirm_with_result("Reset offsets", "test", "1 partition: repeats 20 offsets");
+    browser.confirm_with_result("Reset offsets", "test", "2 partitions: repeats 20 offsets");
 }
 
 #[test]

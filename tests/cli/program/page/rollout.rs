@@ -22,6 +22,7 @@ fn new_members_stand_beside_the_settled_ones_until_they_are_accepted() {
     for version in [1_usize, 2] {
         let lookup = |key: &str| match key {
             "TENURE_LABELS" => Some(format!("version={version}")),
+            "TENURE_REPORT_RECORDS" => Some("on".to_owned()),
             _ => Some(pipeline.variables().into_iter().find(|(found, _)| *found == key)?.1),
         };
         let service = Service::<NoTx>::new(Settings::from_variables(name, lookup).unwrap());

@@ -35,6 +35,31 @@ fn preview_shows(pipeline: &Pipeline, command: &str, text: &str) -> String {
 }
 
 #[test]
+fn skip_of_a_hanging_record_waits_for_its_result_unless_it_has_a_timeout() {
+    async fn hang_at_two(cents: Message<i64>, tx: &mut Tx, hangs: Arc<AtomicBool>) -> Result<()> {
+        if *cents == 2 {
+            hangs.store(true, Ordering::SeqCst);
+            std::future::pending::<()>().await;
+        }
+        bill(cents, tx).await
+    }
+
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let hangs = Arc::new(AtomicBool::new(false));
+    let service = pipeline.service::<Tx>(&[]).with_state(Arc::clone(&hangs));
+    pipeline.produce(0, &["1", "2", "3"]);
+    let _running = start(service.on(&*pipeline.name, hang_at_two));
+    eventually(|| hangs.load(Ordering::SeqCst), |hangs| *hangs);
+
+    let skip = "offsets skip @ @/0 --at 1 --reason by-hand --request-id hung";
+    assert_eq!(pipeline.tenure(&format!("{skip} --timeout-ms 3s")).status.code(), Some(3));
+
+    assert!(pipeline.printed(skip).contains("is kept as a dead letter"));
+    assert_eq!(pipeline.db.sql(LETTERS), KEPT);
+    pipeline.db.reaches(BILLS, "1 3");
+}
+
+#[test]
 fn skipped_record_commits_with_its_offset_and_only_its_id_retries_it() {
     let Some(pipeline) = bills_pipeline(1) else { return };
     let (_running, is_fixed) = stall(&pipeline, &[("TENURE_DEAD_LETTERS_IN_A_ROW", "1")]);

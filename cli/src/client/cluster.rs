@@ -27,9 +27,15 @@ pub(crate) struct QueryArgs {
     /// Show all columns, full text and absolute times.
     #[arg(long, global = true)]
     pub(crate) wide: bool,
-    /// Timeout, in milliseconds or with a unit such as 5s.
-    #[arg(long, global = true, help_heading = CONNECTION, default_value_t = 10_000, value_parser = milliseconds_in(1..=3_600_000))]
-    pub(crate) timeout_ms: u64,
+    /// Timeout, in milliseconds or with a unit such as 5s. Default: 10s.
+    #[arg(long, global = true, help_heading = CONNECTION, value_parser = milliseconds_in(1..=3_600_000))]
+    pub(crate) timeout_ms: Option<u64>,
+}
+
+impl QueryArgs {
+    pub(crate) fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms.unwrap_or(10_000))
+    }
 }
 
 /// One cluster as the commands see it.
@@ -52,7 +58,7 @@ impl Cluster {
             client: CoordinatorClient::identified(coordinators.clone(), credentials.clone()),
             credentials,
             addresses: coordinators,
-            timeout: Duration::from_millis(query.timeout_ms),
+            timeout: query.timeout(),
             output: query.output,
             wide: query.wide,
         }

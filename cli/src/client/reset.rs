@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tenure_model::limits::REQUEST_PARTITIONS_MAX;
-use tenure_model::{NextOffset, OffsetTarget, RequestId};
+use tenure_model::{ErrorCode, NextOffset, OffsetTarget, RequestId};
 use tenure_proto::convert::{offset_target, offset_target_to_wire};
 use tenure_proto::v1;
 use tokio::time::Instant;
@@ -24,6 +24,12 @@ type Group = v1::DescribeGroupResponse;
 pub(crate) type Targets = HashMap<v1::Partition, OffsetTarget>;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How long the release of a partition can extend the default timeout. The drain deadline normally ends it much sooner.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// From this duration on, the command explains that it waits for a release.
+const SLOW_RELEASE: Duration = Duration::from_secs(2);
 
 /// One reset request.
 pub(crate) struct Reset<'a> {
@@ -80,6 +86,18 @@ impl Reset<'_> {
             ));
         }
         self.check_finished_are_repeated(before, &after)
+    }
+
+    /// Sends a dry run, and returns its token. It is empty without targets, and for a caller who may only observe.
+    pub(crate) async fn token(&self, before: &Group) -> Result<String, Failure> {
+        if self.targets.is_empty() {
+            return Ok(String::new());
+        }
+
+        match self.send(&self.partitions(before)).await {
+            Err(failure) if failure.has_code(ErrorCode::PermissionDenied) => Ok(String::new()),
+            result => Ok(result?.confirm),
+        }
     }
 
     /// Only a backward move repeats the records that are finished beyond an offset, and a log's start allows none.
@@ -176,13 +194,29 @@ impl Reset<'_> {
 
     /// Polls until no further offset can move or the timeout passes. Returns the group with the affected partitions.
     async fn wait(&self, response: &v1::OperatorResponse) -> Result<Group, Failure> {
-        let deadline = Instant::now() + self.cluster.timeout;
+        let started = Instant::now();
+        let mut deadline = started + self.cluster.timeout;
+        let mut is_explained = false;
         let affected: HashSet<_> = response.moves.iter().map(|step| &step.partition).collect();
 
         loop {
             let described = self.cluster.describe_named(self.group, self.names).await;
             let mut after = described.map_err(|failure| Failure::unknown(failure.message))?;
             after.partitions.retain(|info| affected.contains(&info.partition));
+
+            // An operator skips a record whose call hangs, which lasts longer than the default timeout.
+            let revoking = some_of(after.partitions.iter().filter(awaits_release).map(name_of));
+            let may_extend =
+                self.operator.query.timeout_ms.is_none() && started.elapsed() < RELEASE_TIMEOUT;
+            if may_extend && !revoking.is_empty() {
+                deadline = Instant::now() + self.cluster.timeout;
+            }
+            if !is_explained && !revoking.is_empty() && started.elapsed() >= SLOW_RELEASE {
+                complain(format_args!(
+                    "waiting for the release of {revoking}; a call that hangs is cancelled at the drain deadline, by default after 30 s"
+                ));
+                is_explained = true;
+            }
 
             // A node that is behind reports earlier resets.
             let is_current = after.revision >= response.index;
@@ -385,6 +419,10 @@ fn undo_target(info: &v1::PartitionInfo) -> Option<OffsetTarget> {
 
 fn is_pending(info: &v1::PartitionInfo) -> bool {
     info.offset_reset.as_ref().is_some_and(|reset| !reset.done)
+}
+
+fn awaits_release(info: &&v1::PartitionInfo) -> bool {
+    is_pending(info) && info.state() == v1::OwnershipState::Revoking
 }
 
 /// What a completed reset has done.

@@ -46,6 +46,7 @@ pub(crate) struct FenceArgs {
     )]
     pub(crate) wait_ms: Option<u64>,
     /// The group's sinks, as space-separated NAME=URL, so that this process can fence them when no member runs.
+    /// A sink's default name is `postgres`, `mysql`, `sqlite` or `redis`.
     /// Default: TENURE_FENCE_SINKS. Use --sink-file or the variable to hide a password from `ps`.
     #[arg(long, value_name = "NAME=URL", conflicts_with = "sink_file")]
     pub(crate) sink: Option<Address>,

@@ -54,7 +54,7 @@ Examples:
     Reset(ResetArgs),
     /// Skip the record at which a partition is stalled.
     #[command(after_help = "\
-This skips the first unprocessed record. A handler that failed on a whole batch is stalled at the first record \
+Only the oldest unfinished record can be skipped. A handler that failed on a whole batch is stalled at the first record \
 of that batch. Let it retry first: its batches then shrink until the bad record is alone.
 
 A service with dead letters keeps the record. With a database, `tenure letters retry --id ID` handles it later.
@@ -107,7 +107,7 @@ pub(crate) struct SkipArgs {
     pub(crate) group: String,
     /// Partition, as TOPIC/INDEX.
     pub(crate) partition: String,
-    /// Offset of the record. Default: the committed offset of the stalled partition.
+    /// Offset of the record. Default: the failing record that the owner has reported, or else the first unprocessed one.
     #[arg(long, value_name = "OFFSET", value_parser = offset)]
     pub(crate) at: Option<NextOffset>,
     #[command(flatten)]

@@ -13,7 +13,7 @@ use tenure_proto::convert::next_offset;
 use tenure_proto::v1;
 
 use crate::client::lookup::has_label;
-use crate::client::operator::{OperatorArgs, context};
+use crate::client::operator::{OperatorArgs, context, print_confirm};
 use crate::client::reset::{Reset, Targets, earlier_targets};
 use crate::client::{Cluster, Ownership};
 use crate::error::{Failure, exit};
@@ -25,7 +25,7 @@ use crate::sinks::stored::DatabaseArgs;
 
 /// Reprocess the records handled by selected members, such as a bad release.
 #[derive(Debug, Args)]
-#[command(mut_arg("confirm", |arg| arg.hide(true)), after_help = "\
+#[command(after_help = "\
 Each partition returns to the first such record. Later records that other members handled are reprocessed too; \
 --dry-run counts them. `tenure offsets undo` reverts a replay.
 
@@ -97,10 +97,7 @@ pub(crate) async fn run(args: &ReplayArgs) -> Result<(), Failure> {
         return Err(Failure::refused(ErrorCode::NothingToDo, message));
     }
     warn_of_running(args, &group);
-    if args.operator.dry_run {
-        would_come_again(&cluster, args, &found);
-        return too_short(&found).map_or(Ok(()), Err);
-    }
+
     for one in &found {
         let (Some(partition), Some(first)) = (one.partition.clone(), one.first_offset) else {
             continue;
@@ -109,18 +106,21 @@ pub(crate) async fn run(args: &ReplayArgs) -> Result<(), Failure> {
             .map_err(|error| Failure::failed(error.to_string()))?;
         places.insert(partition, OffsetTarget::BackTo(first));
     }
-    if !places.is_empty() {
+    let reset = Reset {
+        shift: None,
+        cluster: &cluster,
+        operator: &args.operator,
+        group: &args.group,
+        names: &[],
+        targets: places,
+    };
+
+    if args.operator.dry_run {
+        would_come_again(&cluster, args, &found, &reset.token(&group).await?);
+    } else if !reset.targets.is_empty() {
         if cluster.prints_tables() {
             line(format_args!("replaying the records of {}", shown(&meant(&args.owners))));
         }
-        let reset = Reset {
-            shift: None,
-            cluster: &cluster,
-            operator: &args.operator,
-            group: &args.group,
-            names: &[],
-            targets: places,
-        };
         reset.run(&group, &HashMap::new()).await?;
     }
     too_short(&found).map_or(Ok(()), Err)
@@ -198,7 +198,12 @@ fn meant(owners: &OwnersArgs) -> String {
     text
 }
 
-fn would_come_again(cluster: &Cluster, args: &ReplayArgs, found: &[v1::HandledRecords]) {
+fn would_come_again(
+    cluster: &Cluster,
+    args: &ReplayArgs,
+    found: &[v1::HandledRecords],
+    token: &str,
+) {
     let rows = found.iter().map(|one| {
         json!({
             "partition": partition_name(one.partition.as_ref(), &one.topic),
@@ -213,6 +218,7 @@ fn would_come_again(cluster: &Cluster, args: &ReplayArgs, found: &[v1::HandledRe
     let json = json!({
         "request_id": context(&args.operator).request_id,
         "dry_run": true,
+        "confirm": token,
         "partitions": rows.collect::<Vec<Value>>(),
     });
     cluster.print(json, || {
@@ -242,6 +248,7 @@ fn would_come_again(cluster: &Cluster, args: &ReplayArgs, found: &[v1::HandledRe
             table.checked_row(one.known_from_unix_ms > 0, cells);
         }
         table.print();
+        print_confirm(token);
     });
 }
 

@@ -64,7 +64,8 @@ pub(crate) async fn run(args: &ReportLagArgs) -> Result<(), Failure> {
     let source = KafkaSource::new(settings).map_err(|error| Failure::usage(error.to_string()))?;
     let source: Arc<dyn RecordSource> = Arc::new(source);
     let connect = args.connect.clone();
-    let query = QueryArgs { connect, output: Output::Table, wide: false, timeout_ms: CALL_MS };
+    let query =
+        QueryArgs { connect, output: Output::Table, wide: false, timeout_ms: Some(CALL_MS) };
     let mut reporter = Reporter {
         cluster: Cluster::new(&query),
         source: Arc::clone(&source),

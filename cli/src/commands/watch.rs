@@ -79,7 +79,7 @@ pub(crate) async fn run(args: &WatchArgs) -> Result<(), Failure> {
         has_heard: false,
     };
     let cluster = Cluster::new(&args.query);
-    let patience = Duration::from_millis(args.query.timeout_ms);
+    let patience = args.query.timeout();
     let mut round = args.query.connect.coordinators.iter().cycle();
     let mut leader = None;
     while let Some(address) = leader.take().or_else(|| round.next().cloned()) {

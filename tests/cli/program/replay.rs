@@ -86,7 +86,14 @@ fn has_the_records_of_a_bad_release_handled_again<S, F, R>(
     assert!(shown.contains(says), "{shown}");
     assert_eq!(read().len(), 300, "a dry run changes nothing");
 
-    assert_eq!(resets(&dev.json(&REPLAY)), [(300, 100)]);
+    // The token of a preview confirms no other selection.
+    let preview = dev.json(&dry_run);
+    let confirm = ["--confirm", preview["confirm"].as_str().unwrap()];
+    let other = ["replay", GROUP, "--label", "version=1.4.1", "--reason", "wrong VAT"];
+    let refused = said(&dev.run(&[&other[..], &confirm].concat()));
+    assert!(refused.contains("STALE_TARGET"), "{refused}");
+
+    assert_eq!(resets(&dev.json(&[&REPLAY[..], &confirm].concat())), [(300, 100)]);
     until("the records once more", || read().len() == 500);
     let all: Vec<u64> = (0..300).chain(100..300).collect();
     assert_eq!(read(), all);

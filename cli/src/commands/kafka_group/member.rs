@@ -118,7 +118,7 @@ impl Member<'_> {
             Ok(())
         }));
 
-        let timeout = GRANTS_TIMEOUT + Duration::from_millis(self.query.timeout_ms);
+        let timeout = GRANTS_TIMEOUT + self.query.timeout();
         let outcome = tokio::select! {
             offsets = visit.completed() => Ok(offsets),
             error = visit.follow(events) => Err(Failure::failed(error).next("fix this and repeat the command")),

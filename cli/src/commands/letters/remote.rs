@@ -29,7 +29,7 @@ pub(super) struct Remote {
 /// The configured cluster, with a timeout of at most `timeout_ms_max`.
 pub(super) fn cluster(target: &TargetArgs, timeout_ms_max: u64) -> Result<Cluster, Failure> {
     let connect = *target.cluster.connect.clone().map_err(Failure::usage)?;
-    let timeout_ms = target.timeout_ms.min(timeout_ms_max);
+    let timeout_ms = Some(target.timeout_ms.min(timeout_ms_max));
     Ok(Cluster::new(&QueryArgs { connect, output: target.output, wide: false, timeout_ms }))
 }
 

@@ -10,12 +10,16 @@ const BILLS: &str = "SELECT cents FROM bills ORDER BY 1";
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 async fn bill(amount: Message<String>, tx: &mut Tx) -> Result<()> {
+    if amount.value() == "hangs" {
+        std::future::pending::<()>().await;
+    }
+
     let cents: i64 = amount.value().parse().map_err(|_| reject(amount.value().clone()))?;
     tx.execute("INSERT INTO bills VALUES ($1)", &[&cents]).await?;
     Ok(())
 }
 
-/// Runs a service that rejects what is no amount, with that text as the reason.
+/// Runs a service that rejects what is no amount, with that text as the reason. It never finishes the text `hangs`.
 fn start_billing(pipeline: &Pipeline) -> tokio::runtime::Runtime {
     let name = pipeline.name.as_str();
     let lookup =
@@ -61,6 +65,26 @@ fn discard_keeps_its_reason_and_names_it() {
     browser.shows("#events", "Discard letters  by web-ui: test");
     browser.click("#letters", "All reasons");
     browser.shows("#letter-list h3", "1 letter of all reasons");
+}
+
+#[test]
+fn hanging_record_is_skipped_with_a_copy() {
+    let Some(browser) = Ui::start() else { return };
+    let Some(pipeline) = Database::postgres("").and_then(|db| Pipeline::new(db, 1)) else { return };
+    let name = pipeline.name.as_str();
+    pipeline.db.sql("CREATE TABLE bills (cents bigint)");
+    pipeline.produce(0, &["\"1\"", "\"hangs\"", "\"3\""]);
+    let _runtime = start_billing(&pipeline);
+    pipeline.why_shows(&format!("tenure offsets skip {name} {name}/0 --at 1"));
+
+    browser.open(&format!("http://{}/#{name}", pipeline.cluster.addresses()[0]));
+    browser.click("main .diagnosis", "Skip…");
+    browser.shows("#action h2", &format!("Skip offset 1 of {name}/0"));
+    browser.shows(".preview", "It is kept as a dead letter");
+    browser.confirm_with_result("Skip", "it hangs", "The record is kept as a dead letter");
+
+    pipeline.db.reaches(BILLS, "1 3");
+    assert_eq!(pipeline.db.sql("SELECT record_offset FROM tenure_dead_letter"), "1");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use tenure_harness::servers::{Postgres, downloads, require};
 use super::jdbc_url;
 
 /// The pages in `docs/develop` whose Java blocks build on the tutorial.
-const GUIDES: [&str; 5] = ["services.md", "errors.md", "slow-work.md", "publishing.md", "java.md"];
+const GUIDES: [&str; 4] = ["services.md", "slow-work.md", "publishing.md", "java.md"];
 
 /// The JVM extracts its library to `tmp`.
 const PROLOGUE: &str = r#"

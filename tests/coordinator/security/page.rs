@@ -57,6 +57,7 @@ fn page_leads_from_nothing_to_a_secured_cluster() {
             .replace("node-1", &format!("node-{node}"))
             .replace("tenure-1", &format!("tenure-{node}"))
             .replace("0.0.0.0", &format!("127.0.0.{node}"))
+            .replace("/etc/tenure/", "")
             .replace("/var/lib/tenure", data.to_str().unwrap());
         let file = folder.path().join(format!("node-{node}.toml"));
         std::fs::write(&file, local(&format!("{own}[[peers]]{peers}"))).unwrap();

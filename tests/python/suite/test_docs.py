@@ -216,12 +216,6 @@ def test_block_runs_as_printed(page, block, db, spawn, request):
         assert tests.wait(TIMEOUT) == 0
         return
 
-    if "import tenure" not in block:
-        db.sql(subprocess.check_output([os.environ["TENURE_BIN"], "sink", "sql", "postgres"]))
-        db.sql("CREATE TABLE bill (id bigint)")
-        assert spawn(sys.executable, "example.py", DATABASE=db.url).wait(TIMEOUT) == 0
-        return
-
     if "service.run" not in block:
         example = spawn(
             sys.executable,

@@ -1,8 +1,5 @@
-//! The SQL and Python of `docs/develop/other-languages.md` run as written.
+//! The SQL of `docs/develop/other-languages.md` runs as written.
 
-use std::process::Command;
-
-use tenure_harness::servers::{python, require};
 use tenure_sink_postgres::sql;
 
 use crate::conformance::postgres::Database;
@@ -30,18 +27,4 @@ fn sequence_in_sql_ends_in_the_refusal_of_the_late_write() {
     let refusal = "ERROR:  fenced: given epoch 1, current is 2";
     assert!(text(&output.stderr).contains(refusal), "{output:?}");
     assert_eq!(database.bills(), [0, 1]);
-}
-
-#[test]
-fn program_in_python_writes_and_is_refused() {
-    let Some(python) = require(python::with_psycopg()) else { return };
-    let Some(database) = Database::new() else { return };
-    let tables = "DROP TABLE bill; CREATE TABLE bill (id bigint)";
-    database.server.sql(&database.name, &format!("{}; {tables}", sql::MIGRATE));
-    let url = database.server.url_of(&database.name, database.server.port());
-    let output =
-        Command::new(python).args(["-c", &block("python")]).env("DATABASE", url).output().unwrap();
-    let said = "TN002 fenced: given epoch 1, current is 2\n";
-    assert_eq!((text(&output.stdout), text(&output.stderr)), (said, ""));
-    assert_eq!(database.bills(), [0, 1, 2]);
 }

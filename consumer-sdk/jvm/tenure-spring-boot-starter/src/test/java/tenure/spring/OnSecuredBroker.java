@@ -127,10 +127,10 @@ class OnSecuredBroker extends World {
     readOneRecord(properties, false);
   }
 
-  /** Takes the script and the property from the guide. */
+  /** Takes the script and the property from the reference. */
   private Map<String, Object> recipe() throws Exception {
-    var guide = Files.readString(Path.of("../../docs/develop/spring.md"));
-    var blocks = guide.substring(guide.indexOf("### Amazon MSK")).split("```\\w*", -1);
+    var guide = Files.readString(Path.of("../../docs/reference/spring.md"));
+    var blocks = guide.substring(guide.indexOf("## Amazon MSK")).split("```\\w*", -1);
     var property = blocks[3].strip().replace("spring.kafka.consumer.properties.", "").split("=", 2);
 
     var properties = trusting("JKS", "SASL_SSL", "SASL_BOOTSTRAP");

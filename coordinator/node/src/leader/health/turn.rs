@@ -24,8 +24,8 @@ pub(super) struct Turn {
     waiting: BTreeSet<Partition>,
     /// The duration of the suspect call.
     blocked_ms: u64,
-    /// The duration of the longest recent call, suspect or not, and when it was last reported.
-    slowest: Option<(u64, ClusterTime)>,
+    /// The durations of recent calls, suspect or not, and when they were reported. A longer call replaces earlier ones.
+    recent: Vec<(u64, ClusterTime)>,
 }
 
 impl Turn {
@@ -43,9 +43,10 @@ impl Turn {
 
         let slow_calls = status.work.iter().flat_map(|work| &work.slow_calls);
         let running_ms = slow_calls.map(|call| call.running_ms).fold(self.blocked_ms, u64::max);
-        if running_ms >= self.slowest_ms(now) {
-            self.slowest = Some((running_ms, now));
-        }
+
+        // Calls of 21 s and 15 s follow each other. When the first no longer counts, the second still must.
+        self.recent.retain(|(ms, at)| *ms > running_ms && now.since(*at) < RECOVERY_MS);
+        self.recent.push((running_ms, now));
         if !self.is_blocked {
             return;
         }
@@ -57,7 +58,8 @@ impl Turn {
     }
 
     fn slowest_ms(&self, now: ClusterTime) -> u64 {
-        self.slowest.filter(|(_, at)| now.since(*at) < RECOVERY_MS).map_or(0, |(ms, _)| ms)
+        let longest = self.recent.iter().find(|(_, at)| now.since(*at) < RECOVERY_MS);
+        longest.map_or(0, |(ms, _)| *ms)
     }
 }
 

@@ -16,7 +16,7 @@ use super::lag::{self, Lags};
 use super::progress::being_read;
 use super::wire::count;
 use crate::leader::member_status::Held;
-use crate::naming::short_id;
+use crate::naming::{member_name, short_id};
 
 /// Smaller lags come and go, and would reorder the rows of a healthy group at each refresh.
 const RANKED_LAG_MIN: u64 = 100;
@@ -118,8 +118,10 @@ impl<'a> Filter<'a> {
             Self::Index(index) => row.partition.index.get() == index,
             Self::Name(name) => row.topic == name || row.owner() == Some(name),
             Self::PartOfName(part) => {
+                let owner = row.found.ownership.owner();
                 row.topic.contains(part)
-                    || row.owner().is_some_and(|owner| owner.contains(part))
+                    || owner.is_some_and(|id| id.as_str().contains(part))
+                    || owner.is_some_and(|id| member_name(group, id).contains(part))
                     || row.shown_owner(group).is_some_and(|owner| owner.contains(part))
             }
         }

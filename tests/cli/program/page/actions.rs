@@ -62,7 +62,7 @@ fn reset_and_undo(OpenPage { browser, dev, source, .. }: &OpenPage) {
     browser.click("#partitions", "orders/0");
     browser.shows("#details dl", "End of log10");
     browser.click("#details", "Reset offset…");
-    browser.shows(".preview", "repeats up to 10 offsets");
+    browser.shows(".preview", "repeats about 10 offsets");
     browser.fill("[name=to]", "offset");
     for (offset, error) in [("1798157577002", "beyond the end"), ("+3", "digits only")] {
         browser.fill("[name=offset]", offset);

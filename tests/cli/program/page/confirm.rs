@@ -21,12 +21,13 @@ fn undo_is_refused_after_another_reset_and_shows_that_one() {
     reset("orders/0", "first");
 
     browser.click("#title", "Undo reset…");
-    browser.shows(".preview", "Undoes the reset by ann: first");
+    browser.shows(".preview", "Undoes the reset by ann: “first”");
     reset("orders/1", "second");
     browser.fill("[name=reason]", "test");
     browser.click("#action", "Undo reset");
-    browser.shows("#action [role=alert]", "nothing was applied");
-    browser.shows(".preview", "Undoes the reset by ann: second");
+    browser.shows("#action [role=alert]", "Nothing was applied");
+    assert_eq!(browser.value("document.querySelector('[name=reason]').value"), "");
+    browser.shows(".preview", "Undoes the reset by ann: “second”");
     assert_eq!(pending(), ["first", "second"]);
 
     browser.confirm_with_result("Undo reset", "test", "the reset is cancelled");
@@ -47,10 +48,35 @@ fn reset_ends_with_what_the_owner_has_done() {
     advance_to(10);
 
     browser.click("#title", "Reset offsets…");
-    browser.shows(".preview", "repeats up to 10 offsets");
+    browser.shows(".preview", "repeats about 10 offsets");
     browser.shows(".preview", "These numbers change while the group runs");
     advance_to(20);
     browser.confirm_with_result("Reset offsets", "test", "2 partitions: repeats 20 offsets");
+}
+
+#[test]
+fn reset_of_a_paused_partition_warns_of_the_end_and_explains_its_result() {
+    let Some(opened) = open_page(&["ann"], 2) else { return };
+    let OpenPage { browser, dev, source, .. } = &opened;
+    let append = || source.append(&"orders".parse().unwrap(), 0, "x").unwrap();
+    append();
+    until("commit", || dev.group("billing").partitions[0].committed == Some(1));
+    dev.json(&["pause", "billing", "--reason", "test"]);
+    until("paused group", || owned(dev, "ann") == 0);
+
+    browser.click("#partitions", "orders/0");
+    browser.click("#details", "Reset offset…");
+    browser.fill("[name=to]", "offset");
+    browser.fill("[name=offset]", "1000");
+    browser.shows(".preview", "later records can be skipped too");
+    browser.fill("[name=reason]", "test");
+    browser.click("#action", "Reset offset");
+    browser.shows("#result", "pending until the partition is resumed");
+
+    append();
+    dev.json(&["resume", "billing", "--reason", "test"]);
+    browser.shows("#result", "skips 1 offset");
+    browser.shows("#result", "Offset 1000 is outside the log");
 }
 
 #[test]

@@ -68,6 +68,25 @@ fn discard_keeps_its_reason_and_names_it() {
 }
 
 #[test]
+fn retry_ends_with_the_letters_that_have_failed_again() {
+    let Some(browser) = Ui::start() else { return };
+    let Some(pipeline) = Database::postgres("").and_then(|db| Pipeline::new(db, 1)) else { return };
+    pipeline.db.sql("CREATE TABLE bills (cents bigint)");
+    pipeline.produce(0, &["\"void\"", "\"late\"", "\"1\""]);
+    let _runtime = start_billing(&pipeline);
+    pipeline.db.reaches(BILLS, "1");
+
+    browser.open(&format!("http://{}/#{}", pipeline.cluster.addresses()[0], pipeline.name));
+    browser.click("#letters", "Show letters");
+    browser.click("#letter-list .bar", "Retry…");
+    browser.confirm_with_result("Retry", "test", "2 letters failed again");
+    browser.shows("#letter-list h3", "2 letters of all reasons");
+
+    pipeline.produce(0, &["\"lost\""]);
+    browser.shows("#letters", "The letters have changed since");
+}
+
+#[test]
 fn hanging_record_is_skipped_with_a_copy() {
     let Some(browser) = Ui::start() else { return };
     let Some(pipeline) = Database::postgres("").and_then(|db| Pipeline::new(db, 1)) else { return };

@@ -115,10 +115,12 @@ fn diagnosed_record_is_skipped_from_its_diagnosis() {
     browser.shows("#title [data-level=ok]", "Healthy");
 
     // The filter and the list of members take the names that the page shows.
-    browser.fill("#partitions input", "nobody");
-    browser.has(0, "#partitions tbody tr");
-    browser.fill("#partitions input", "depot-7 (m-");
-    browser.has(3, "#partitions tbody tr");
+    for name in ["depot-7:4242", "depot-7 (m-"] {
+        browser.fill("#partitions input", "nobody");
+        browser.has(0, "#partitions tbody tr");
+        browser.fill("#partitions input", name);
+        browser.has(3, "#partitions tbody tr");
+    }
     browser.click("#partitions", "parcels/1");
     browser.click("#details", "Move…");
     browser.shows("[name=member]", "depot-7 (m-");

@@ -49,6 +49,7 @@ fn new_members_stand_beside_the_settled_ones_until_they_are_accepted() {
     };
     eventually(why_under_load, |why| why.contains("is drained"));
     browser.shows("main .diagnosis strong", "version 2) fails with");
+    assert!(!browser.text().contains("fails with retry"), "the error comes first");
     browser.shows("main .diagnosis p", "Next: roll back version 2");
     browser.shows("main .diagnosis h3 + ul", "version 1)");
     browser.check_layouts("rollout");

@@ -20,7 +20,8 @@ import {
   shortEpoch,
 } from "./format.js";
 import { badge, memberHealth, partitionHealth, urgency } from "./health.js";
-import { ownerLabel } from "./owners.js";
+import { ownerLabel, ownerName } from "./owners.js";
+import { versionOf } from "./rollout.js";
 import { lagBar, linkButton } from "./widgets.js";
 
 /** @type {Record<string, string>} The `PartitionOrder` of each sortable column. */
@@ -111,6 +112,7 @@ export function memberColumns(members, activity, details) {
       optional: true,
       cell: ({ lease_remaining_ms: ms }) => (ms === undefined ? UNKNOWN : duration(ms)),
     },
+    { title: "Version", optional: true, cell: versionOf },
     { title: "Client", optional: true, cell: ({ client }) => h("span.muted", {}, client) },
   ];
 }
@@ -154,7 +156,7 @@ function describeIntent(intent) {
     {},
     h("strong", {}, capitalize(intent.kind)),
     ` ${subjectOf(intent)}`,
-    intent.kind === "pin" && ` to ${intent.member}`,
+    intent.kind === "pin" && ` to ${ownerName(intent.member)}`,
     intent.kind === "cap" && ` at ${count(intent.most, "partition")}`,
     intent.yields_to && h("p.muted", {}, `Overridden by ${intent.yields_to}`),
   );

@@ -3,12 +3,14 @@
 /** @import { Child } from "./dom.js" */
 /** @import { LetterChange, LetterMethod, OperatorMethod, OperatorResponse } from "./protocol.js" */
 /** @typedef {Record<string, string>} Values */
+/** @typedef {{ content: Child, isPending: boolean }} Progress */
 
 /**
  * @typedef {object} Plan
  * @property {object} request
  * @property {Child | ((response: OperatorResponse) => Promise<Child>)} [preview]
- * @property {(response: OperatorResponse) => Promise<{ content: Child, isPending: boolean }>} [result]
+ * @property {(response: OperatorResponse) => Promise<Progress>} [result]
+ * @property {() => Promise<Progress>} [letterResult] What has become of letters that the service handles later.
  */
 
 /**
@@ -30,10 +32,13 @@ import { table } from "./table.js";
 import { refresh } from "./updates.js";
 import { button } from "./widgets.js";
 
+const ACTOR = "web-ui";
+
+export const DRY_RUN = { actor: ACTOR, reason: "preview", dry_run: true };
 export const PREVIEW_ROWS_MAX = 100;
 
-const ACTOR = "web-ui";
 const RESULT_POLL_MS = 1_000;
+const RESULT_POLL_MS_MAX = 5_000;
 const dialog = /** @type {HTMLDialogElement} */ (byId("action"));
 
 /** @param {Action} action */
@@ -130,10 +135,7 @@ class ActionForm {
 
     try {
       const plan = await this.action.plan(this.values());
-      const response = await call(this.action.method, {
-        ...plan.request,
-        context: { actor: ACTOR, reason: "preview", dry_run: true },
-      });
+      const response = await call(this.action.method, { ...plan.request, context: DRY_RUN });
       const content = "moves" in response ? await operatorPreview(response, plan) : letterCounts(response, false);
       if (this.requestId !== requestId) return;
 
@@ -144,6 +146,12 @@ class ActionForm {
     } catch (error) {
       if (this.requestId === requestId) render(this.preview, h("p.error", {}, messageOf(error)));
     }
+  }
+
+  /** The new dry run can have another effect, so a second click must not confirm it under the old reason. */
+  previewAgain() {
+    /** @type {HTMLInputElement} */ (this.form.elements.namedItem("reason")).value = "";
+    void this.dryRun();
   }
 
   async apply() {
@@ -157,10 +165,13 @@ class ActionForm {
       this.action.onApplied?.();
       void this.showResult(response, plan);
     } catch (error) {
-      if (error instanceof ApiError && error.code === "STALE_TARGET") void this.dryRun();
+      const isOutdated = error instanceof ApiError && error.code === "STALE_TARGET";
+      if (isOutdated) this.previewAgain();
       render(
         this.error,
-        messageOf(error),
+        isOutdated
+          ? "Nothing was applied, because the group has changed. Review the new dry run above."
+          : messageOf(error),
         !(error instanceof ApiError) && ". The change may have been applied. It is safe to retry.",
       );
       if (this.requestId === requestId) this.submit.disabled = false;
@@ -173,21 +184,24 @@ class ActionForm {
    * @param {OperatorResponse | LetterChange} response
    * @param {Plan} plan
    */
-  async showResult(response, { result }) {
-    const outcome = h("div.preview", { id: "result", role: "status" }, "The request is applied.");
+  async showResult(response, { result, letterResult }) {
+    const outcome = h("div.preview", { id: "result", role: "status" });
     const close = /** @type {HTMLElement} */ (button("Close", () => dialog.close()));
     this.form.replaceChildren(this.form.children[0], outcome, h("div.tools", {}, close));
     close.focus();
-    if (!("moves" in response)) render(outcome, ...letterCounts(response, true));
 
-    while (result && "moves" in response && dialog.open && this.form.isConnected) {
-      const { content, isPending } = await result(response).catch((error) => ({
-        content: `The request is applied, but its result is unknown: ${messageOf(error)}`,
+    const applied = "moves" in response ? [h("p", {}, "The request is applied.")] : letterCounts(response, true);
+    const poll = "moves" in response ? result?.bind(null, response) : letterResult;
+    render(outcome, ...applied, !poll && "moves" in response && response.moves.length > 0 && moveList(response));
+
+    for (let round = 1; poll && dialog.open && this.form.isConnected; round += 1) {
+      const { content, isPending } = await poll().catch((error) => ({
+        content: `Its result is unknown: ${messageOf(error)}`,
         isPending: true,
       }));
-      render(outcome, content);
+      render(outcome, ...applied, content);
       if (!isPending) return;
-      await new Promise((resolve) => setTimeout(resolve, RESULT_POLL_MS));
+      await new Promise((resolve) => setTimeout(resolve, Math.min(round * RESULT_POLL_MS, RESULT_POLL_MS_MAX)));
     }
   }
 }

@@ -1,7 +1,7 @@
-// The dead letters of a group. Each list queries the service's database and is audited, so none is polled.
+// The dead letters of a group. Each list queries the service's database and is audited, so only a retry is polled.
 
-/** @import { Action } from "./dialog.js" */
-/** @import { GroupSummary, Letter, LetterPage, ReasonCount } from "./protocol.js" */
+/** @import { Action, Plan, Progress } from "./dialog.js" */
+/** @import { GroupSummary, Letter, LetterPage, ReasonCount, StoredLetters } from "./protocol.js" */
 
 /**
  * @typedef {object} View
@@ -10,10 +10,11 @@
  * @property {ReasonCount[]} reasons
  * @property {ReasonCount} [reason] The selected one.
  * @property {LetterPage} [opened]
+ * @property {number} loadedAt By `performance.now()`.
  */
 
 import { call, messageOf } from "./api.js";
-import { actionButton } from "./dialog.js";
+import { DRY_RUN, actionButton } from "./dialog.js";
 import { h } from "./dom.js";
 import { capitalize, count, dateTime, duration, number, storedLetters } from "./format.js";
 import { letterContent, letterName, reasonOf } from "./letter.js";
@@ -55,6 +56,10 @@ export class Letters {
       canOperate && button(view ? "Reload" : "Show letters", () => this.#list([], view?.reason)),
       // The members count at other times than a list does, and one card must not show two totals.
       view && h("p", {}, `Listed on ${dateTime(view.page.as_of_unix_ms)}.`),
+      view &&
+        stored &&
+        isOutdated(view, stored) &&
+        h("p.error", {}, "The letters have changed since. Reload the list."),
       stored && !view && h("p", {}, `${capitalize(storedLetters(stored))}, counted ${duration(stored.age_ms)} ago.`),
       stored?.expires_in_ms !== undefined &&
         h("p", {}, `Retention may remove the oldest in ${duration(stored.expires_in_ms)}.`),
@@ -145,10 +150,30 @@ export class Letters {
       subject,
       effect: EFFECTS[verb],
       method: `Letters/${verb}`,
-      plan: () => ({ request: { group: this.group, selection } }),
+      plan: () => this.#plan(verb, selection, reason),
       onApplied: () => this.#list([], reason),
     });
     return h("div.tools", {}, actionButton(action("Retry")), actionButton(action("Discard")));
+  }
+
+  /**
+   * @param {"Retry" | "Discard"} verb
+   * @param {object} selection
+   * @param {ReasonCount} [reason]
+   * @returns {Promise<Plan>}
+   */
+  async #plan(verb, selection, reason) {
+    const request = { group: this.group, selection };
+    // A retry of letters in a topic responds with its result. In a table, it only makes them due.
+    if (verb === "Discard" || this.#view?.page.topic) return { request };
+
+    const { as_of_unix_ms } = await call("Letters/List", { ...request, limit: 1 });
+    const letterResult = async () => {
+      const progress = await retryProgress(this.group, as_of_unix_ms);
+      if (!progress.isPending) this.#list([], reason);
+      return progress;
+    };
+    return { request, letterResult };
   }
 
   /**
@@ -179,6 +204,39 @@ export class Letters {
 }
 
 /**
+ * Whether the members have counted another total after the list was loaded.
+ * @param {View} view
+ * @param {StoredLetters} stored
+ */
+function isOutdated({ page, reason, loadedAt }, { count: total, has_more, is_upper_bound, age_ms }) {
+  const isComparable = !reason && !has_more && !is_upper_bound && performance.now() - age_ms > loadedAt;
+  return isComparable && total !== page.total;
+}
+
+/**
+ * What has become of the retried letters.
+ * @param {string} group
+ * @param {number} previewedMs The database's time before the retry.
+ * @returns {Promise<Progress>}
+ */
+async function retryProgress(group, previewedMs) {
+  const { changed: waiting } = await call("Letters/Undo", { group, all: true, context: DRY_RUN });
+  if (waiting > 0) {
+    const text = `The service has yet to handle ${count(waiting, "letter")}, also if you close this dialog.`;
+    return { content: h("p", {}, text), isPending: true };
+  }
+
+  // MySQL and SQLite store whole seconds.
+  const selection = { since_unix_ms: previewedMs - (previewedMs % 1_000) };
+  const { total } = await call("Letters/List", { group, selection, limit: 1 });
+  const content =
+    total > 0
+      ? h("p.error", {}, `The retry has ended. ${count(total, "letter")} failed again, or arrived meanwhile.`)
+      : h("p", {}, "The retry has ended, and no letter has returned to the list.");
+  return { content, isPending: false };
+}
+
+/**
  * @param {string} group
  * @param {string[]} tokens
  * @param {ReasonCount} [reason]
@@ -187,9 +245,10 @@ export class Letters {
 async function load(group, tokens, reason) {
   const selection = { reason_key: reason?.key };
   const page = await call("Letters/List", { group, selection, limit: PAGE_SIZE, page_token: tokens.at(-1) });
-  if (page.reasons_withheld || reason || tokens.length > 0) return { page, tokens, reason, reasons: [] };
+  const loadedAt = performance.now();
+  if (page.reasons_withheld || reason || tokens.length > 0) return { page, tokens, reason, reasons: [], loadedAt };
 
   const listed = { until_unix_ms: page.as_of_unix_ms };
   const { reasons } = await call("Letters/List", { group, selection: listed, by_reason: true, limit: REASONS_MAX });
-  return { page, tokens, reasons };
+  return { page, tokens, reasons, loadedAt };
 }

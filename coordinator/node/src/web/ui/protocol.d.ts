@@ -127,7 +127,7 @@ export interface PartitionInfo {
     done: boolean;
     kept: boolean;
     cleared_count: number;
-    to: { past?: number };
+    to: { at?: number; past?: number };
     found?: { from?: number; to: number };
   };
 }
@@ -317,6 +317,7 @@ export type OperatorMethod = `Operator/${"AcceptRelease" | "ChangeIntent" | "Mov
 export interface Responses extends Record<OperatorMethod, OperatorResponse>, Record<LetterMethod, LetterChange> {
   "Cluster/Status": ClusterStatus;
   "Letters/List": LetterPage;
+  "Letters/Undo": LetterChange;
   "Monitoring/Activity": Activity;
   "Monitoring/DescribeCaller": Caller;
   "Monitoring/SearchPartitions": PartitionPage;

@@ -9,7 +9,7 @@
 import { call, findPartition } from "./api.js";
 import { PREVIEW_ROWS_MAX, omittedRows, selectField } from "./dialog.js";
 import { h } from "./dom.js";
-import { UNKNOWN, count, number, partitionName } from "./format.js";
+import { count, number, partitionName } from "./format.js";
 import { table } from "./table.js";
 
 /** The limit of one `ResetOffsets` call. */
@@ -18,9 +18,11 @@ const PARTITIONS_MAX = 10_000;
 const BY_OFFSETS = "Transactions and compaction leave offsets without a record, so fewer records may be affected.";
 const ESTIMATED =
   "These numbers change while the group runs, and an offset outside the log becomes its nearer end. " + BY_OFFSETS;
+const UNTIL_APPLIED = "The end of the log is looked up when the reset is applied, so later records can be skipped too.";
+const PENDING = "pending";
 
 /** Problems in which one record may block a partition, although the diagnosis names none. */
-const STALLS = ["slow-handler", "stalled", "no-progress"];
+const STALLS = ["handler-fails", "slow-handler", "stalled", "no-progress"];
 
 /**
  * @param {string} group
@@ -77,13 +79,13 @@ export function undoReset(group, info) {
 
 /** @param {PartitionInfo[]} affected */
 function undoPreview(affected) {
-  const { actor, reason } = affected.at(0)?.offset_reset ?? {};
+  const { actor, reason, to } = affected.at(0)?.offset_reset ?? {};
   const advice =
     "The skipped record was kept. To repeat no other record, retry it under Dead letters instead. " +
     "If it is not listed there, it has already been retried or discarded.";
 
   return [
-    actor && h("p", {}, `Undoes the reset by ${actor}: ${reason}`),
+    actor && h("p", {}, `Undoes the ${to?.past === undefined ? "reset" : "skip"} by ${actor}: “${reason}”`),
     ...offsetList(affected.map(undoRow), "about "),
     h("p.note", {}, ESTIMATED),
     repeatedNote(affected.map(repeatedByUndo)),
@@ -171,7 +173,9 @@ function reset(verb, name) {
   return {
     verb,
     subject: `of ${name}`,
-    effect: "Each partition is revoked, and its next owner continues at the new offset. Skipped records are not kept.",
+    effect:
+      "Each partition is revoked, and its next owner continues at the new offset. Skipped records are not kept; " +
+      "to keep a record that blocks its partition, use Skip in that partition's panel.",
     method: "Operator/ResetOffsets",
   };
 }
@@ -249,12 +253,13 @@ function preview(partitions, to) {
     return { info, from: info.committed, to: offset, place };
   });
 
-  // The coordinator does not know where a log starts, nor where that of a paused partition ends.
-  const isBound = to.earliest || partitions[0].end_offset === undefined;
+  // The coordinator does not know where the log of a paused partition ends.
+  const mayReachEnd = to.latest || rows.some((row) => row.info.end_offset === undefined && shiftOf(row) > 0);
   // A time is taken to lie before the offset.
   const repeated = rows.map((row) => (shiftOf(row) >= 0 ? 0 : row.info.finished_count));
   return [
-    ...offsetList(rows, isBound ? "up to " : "about "),
+    ...offsetList(rows, "about "),
+    mayReachEnd && h("p", {}, h("strong", {}, UNTIL_APPLIED)),
     h("p.note", {}, to.since_unix_ms === undefined ? ESTIMATED : "Only the owners can look up the offsets of a time."),
     !to.latest && repeatedNote(repeated),
   ];
@@ -274,11 +279,13 @@ async function result(group, filter, response, undone) {
     cancelled.has(partitionName(info)) ? { info, note: "the reset is cancelled" } : resultRow(info, response),
   );
 
-  const isPending = rows.some(({ note }) => note === "pending");
+  const isPending = rows.some(({ note }) => note?.startsWith(PENDING));
   const last = rows.length === 1 && !rows[0].note ? rows[0].info.offset_reset : undefined;
   const isSkipped = last?.to.past !== undefined && shiftOf(rows[0]) !== 0;
+  const wanted = last?.to.at ?? rows[0]?.to;
   const content = [
     ...offsetList(rows, ""),
+    wanted !== rows[0]?.to && h("p", {}, `Offset ${wanted} is outside the log, so its nearer end was used.`),
     isSkipped && h("p", {}, last.kept ? "The record is kept as a dead letter." : "The record was not kept."),
     repeatedNote(rows.map(({ info, note }) => (note ? 0 : (info.offset_reset?.cleared_count ?? 0)))),
     h("p.note", {}, isPending ? "The next owners apply the rest, also if you close this dialog." : BY_OFFSETS),
@@ -293,9 +300,17 @@ async function result(group, filter, response, undone) {
  */
 function resultRow(info, { request_id, index }) {
   const last = info.offset_reset;
-  if (last?.request_id === request_id) return last.done ? { info, ...last.found } : { info, note: "pending" };
+  if (last?.request_id === request_id && last.done) return { info, ...last.found };
 
-  return { info, note: last && last.asked_revision > index ? "replaced by a later reset" : "pending" };
+  const isReplaced = last && last.request_id !== request_id && last.asked_revision > index;
+  return { info, note: isReplaced ? "replaced by a later reset" : pendingNote(info) };
+}
+
+/** @param {PartitionInfo} info */
+function pendingNote({ paused, state }) {
+  if (paused) return `${PENDING} until the partition is resumed`;
+  if (state === "OWNERSHIP_STATE_REVOKING") return `${PENDING} until the owner's call ends, or its drain deadline`;
+  return PENDING;
 }
 
 /**
@@ -341,7 +356,7 @@ function offsetList(rows, qualifier) {
 function effect(rows, qualifier) {
   /** @param {number} sign */
   const total = (sign) => rows.reduce((sum, row) => sum + Math.max(0, sign * shiftOf(row) || 0), 0);
-  const notes = rows.map((row) => row.note ?? (Number.isNaN(shiftOf(row)) && UNKNOWN));
+  const notes = rows.map((row) => row.note ?? (Number.isNaN(shiftOf(row)) && "the count is not known yet"));
   const parts = [
     total(1) > 0 && `skips ${qualifier}${count(total(1), "offset")}`,
     total(-1) > 0 && `repeats ${qualifier}${count(total(-1), "offset")}`,

@@ -45,7 +45,7 @@ export function rolloutCard(group, members, canOperate) {
 }
 
 /** @param {MemberInfo} member */
-function versionOf({ labels }) {
+export function versionOf({ labels }) {
   return labels.labels.find(({ name }) => /(^|\/)version$/.test(name))?.value;
 }
 

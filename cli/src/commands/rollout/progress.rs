@@ -72,7 +72,7 @@ impl Progress {
         let last_join_ms = watched.clone().map(|member| member.joined_at_unix_ms).max();
         let is_young = last_join_ms.is_some_and(|ms| now < Duration::from_millis(ms) + QUIET_MIN);
         let watched =
-            Vec::from_iter(watched.filter_map(|one| Some((&one.member, one.rollout.as_ref()?))));
+            Vec::from_iter(watched.filter_map(|one| Some((name_of(one), one.rollout.as_ref()?))));
 
         // The fix of a crashing release halts too, for its probation.
         let halting = watched.iter().find(|(_, one)| one.is_suspect && !one.halt.is_empty());
@@ -141,6 +141,11 @@ impl Progress {
             None => member.rollout.as_ref().is_some_and(|rollout| rollout.is_new),
         }
     }
+}
+
+/// A generated ID does not show which process a member is.
+fn name_of(v1::MemberInfo { member, client, .. }: &v1::MemberInfo) -> String {
+    if client.is_empty() { member.clone() } else { format!("{client} ({member})") }
 }
 
 #[cfg(test)]

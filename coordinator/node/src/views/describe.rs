@@ -24,7 +24,7 @@ use super::wire::{count, fault_to_wire, label, labels_to_wire};
 use crate::leader::concern::Concern;
 use crate::leader::handler_times::HandlerTime;
 use crate::leader::member_status::{Held, Phase};
-use crate::naming::with_topic_names;
+use crate::naming::{with_member_names, with_topic_names};
 
 /// The overview of a group with more partitions diagnoses only a sample.
 const DIAGNOSED_MAX: usize = 10_000;
@@ -189,7 +189,7 @@ fn overview(
             let diagnosis =
                 known.of_member(name, member).into_iter().chain(of_owned.cloned()).min();
             let lag = lags.sum(&member.owned);
-            (v1::MemberInfo { lag, ..member_info(id, name, member, heard) }, diagnosis)
+            (v1::MemberInfo { lag, ..member_info(id, group, name, member, heard) }, diagnosis)
         })
         .collect();
     let gravest = diagnoses.values().min().cloned().into_iter().chain(known.verdict()).min();
@@ -267,12 +267,14 @@ fn intent_info(state: &State, group: &Group, id: &IntentId, intent: &Intent) -> 
 }
 
 fn member_info(
-    group: &GroupId,
+    id: &GroupId,
+    group: &Group,
     name: &MemberId,
     member: &Member,
     heard: Heard<'_>,
 ) -> v1::MemberInfo {
-    let status = heard.status(group, name);
+    let status = heard.status(id, name);
+    let rollout = status.and_then(|status| status.rollout.clone());
     v1::MemberInfo {
         member: name.to_string(),
         member_epoch: member.epoch.0,
@@ -293,7 +295,8 @@ fn member_info(
         records_per_second: status.and_then(|status| status.records_per_second),
         dead_letters: status.and_then(|status| status.work.as_ref()?.dead_letters.clone()),
         handler_us: status.and_then(|status| status.handlers.as_ref()?.total().record_us()),
-        rollout: status.and_then(|status| status.rollout.clone()),
+        rollout: rollout
+            .map(|one| v1::MemberRollout { halt: with_member_names(group, &one.halt), ..one }),
     }
 }
 

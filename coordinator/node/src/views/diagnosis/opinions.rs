@@ -32,6 +32,8 @@ impl Known<'_> {
         let who = self.who(name);
         let proof = self.proof(name, verdict);
         let error = self.heard.status(self.id, name).map_or("", MemberStatus::last_trouble);
+        let without_count = error.strip_prefix("retry ").and_then(|rest| rest.split_once(": "));
+        let error = without_count.map_or(error, |(_, error)| error);
 
         // The last error of a member that hangs may be a routine one.
         let has_failed = verdict.is_failure() && verdict.symptom != Some(Symptom::Hang);

@@ -29,7 +29,8 @@ impl Known<'_> {
     pub(super) fn with_halt(&self, name: &MemberId, mut diagnosis: Diagnosis) -> Diagnosis {
         if self.halt(name).is_some() && !diagnosis.passes() {
             let accept = accept_command(self.id);
-            diagnosis.next += &format!("\nthe rollout halts until you roll back or run {accept}");
+            diagnosis.next +=
+                &format!("\nthe rollout halts while this lasts, unless you run {accept}");
         }
         diagnosis
     }

@@ -233,7 +233,7 @@ fn skip_of_an_oversized_letter_promises_no_copy() {
 
     let skip = "offsets skip @ @/0 --at 0 --reason large --timeout-ms 60000";
     let preview = pipeline.printed(&format!("{skip} --dry-run"));
-    assert!(preview.contains("may not be kept") && preview.contains("max.message"), "{preview}");
+    assert!(preview.contains("unless") && preview.contains("max.message"), "{preview}");
 
     let result = pipeline.printed(skip);
     assert!(result.contains("was not kept"), "{result}");

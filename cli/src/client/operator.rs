@@ -22,7 +22,8 @@ pub(crate) struct OperatorArgs {
     /// Show the effect without changing anything.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Token that a dry run printed. The change is refused if its effect would now differ.
+    /// Token that a dry run printed. The change is refused if it would now do something else.
+    /// For a reset, the token covers the targets, but not the counts.
     #[arg(long, value_name = "TOKEN", conflicts_with = "dry_run", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) confirm: Option<String>,
     /// Idempotency key: a request that is repeated with the same ID is applied once. Default: random.
@@ -51,7 +52,10 @@ pub(crate) fn context(args: &OperatorArgs) -> v1::OperatorContext {
 /// Prints how to apply a dry run, if it has returned a token.
 pub(crate) fn print_confirm(token: &str) {
     if !token.is_empty() {
-        line(format_args!("to apply only this, replace --dry-run with --confirm {}", shown(token)));
+        line(format_args!(
+            "to apply this unless it has become outdated, replace --dry-run with --confirm {}",
+            shown(token)
+        ));
     }
 }
 

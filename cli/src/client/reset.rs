@@ -339,14 +339,20 @@ impl Reset<'_> {
 
             line(&effect);
             if !self.is_skip() {
-                line("while the group runs, these counts change until the owners apply the reset");
+                line("the owners look up each target when they apply the reset, so these counts can change, also with --confirm");
+            }
+            if self.common_target() == Some(OffsetTarget::Latest) {
+                line("records that arrive until then are skipped too; to prevent that, give an offset");
+            }
+            if resolved.is_empty() && matches!(self.common_target(), Some(OffsetTarget::At(_))) {
+                line("an offset outside the log becomes its nearer end; --kafka BROKERS checks that");
             }
             if self.is_skip() && is_passed {
                 line("no record would be skipped: the partition has passed that offset");
             } else if is_ahead {
                 line("the skip would be refused: it takes only the oldest unfinished record, at the partition's offset");
             } else if self.is_skip() {
-                line(skip::preview(would_keep, has_database));
+                line(skip::preview(before, has_database));
             } else if self.targets.is_empty() && has_database {
                 planned
                     .iter()

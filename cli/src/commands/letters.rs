@@ -159,7 +159,7 @@ pub(crate) struct ChangeArgs {
     /// Show the effect without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Token that a dry run printed. The change is refused if its effect would now differ.
+    /// Token that a dry run printed. The change is refused if it would now cover other letters.
     #[arg(long, value_name = "TOKEN", conflicts_with = "dry_run", value_parser = non_empty)]
     confirm: Option<String>,
     /// Operator name to record with the change. Default: the login name.

@@ -14,13 +14,17 @@ pub(crate) fn would_keep(group: &v1::DescribeGroupResponse, has_database: bool) 
     if keeps && (is_unreadable || !has_database) { None } else { Some(keeps) }
 }
 
-pub(crate) const fn preview(would_keep: Option<bool>, has_database: bool) -> &'static str {
-    match would_keep {
+pub(crate) fn preview(group: &v1::DescribeGroupResponse, has_database: bool) -> &'static str {
+    let keeps = group.summary.as_ref().and_then(|summary| summary.keeps_skipped_records);
+    match would_keep(group, has_database) {
         Some(true) => "the record would be kept as a dead letter",
         Some(false) if !has_database => {
             "the record would not be kept: a service without a database needs TENURE_DEAD_LETTER_TOPIC for that"
         }
         Some(false) => "the record would not be kept: that needs a service with dead letters",
+        None if !has_database && keeps == Some(true) => {
+            "the record would be kept in the service's dead-letter topic, unless Kafka cannot deliver it or it exceeds that topic's max.message.bytes"
+        }
         None if !has_database => {
             "the record may not be kept: Kafka must be able to deliver it, and its next owner needs a dead-letter topic whose max.message.bytes admits it"
         }
@@ -38,7 +42,9 @@ pub(crate) fn result(group: &str, info: &v1::PartitionInfo, has_database: bool) 
     }
 
     Some(match retry_command(group, info) {
-        Some(_) if !has_database => "the record is kept in the service's dead-letter topic".to_owned(),
+        Some(_) if !has_database => format!(
+            "the record is kept in the service's dead-letter topic; `tenure letters retry {group} --all --reason TEXT` handles all letters there"
+        ),
         Some(retry) => format!("the record is kept as a dead letter; {retry} handles it"),
         None => "the record was not kept: its owner stores no skipped records, or has logged why it could not".to_owned(),
     })

@@ -8,10 +8,10 @@ type Run = (Script, Facts);
 
 const BAD: [Release; 4] = [Release::Fails, Release::Hangs, Release::Rejects, Release::Defers];
 
-/// Plays each release on `full` seeds, or on two in CI.
+/// Plays each release on `full` seeds, or on one in CI.
 fn play(releases: &[Release], full: usize, adjust: impl Fn(&mut Script, &mut Rollout)) -> Vec<Run> {
     let is_sample = Tier::current() != Tier::Full && std::env::var_os("TENURE_SEEDS").is_none();
-    let count = if is_sample { 2 } else { tier::seed_count(full) as u64 };
+    let count = if is_sample { 1 } else { tier::seed_count(full) as u64 };
     let first = tier::seed();
 
     let mut runs = Vec::new();

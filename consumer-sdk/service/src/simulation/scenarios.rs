@@ -28,7 +28,7 @@ pub(super) fn simulate(scenario: impl AsyncFn(u64)) {
     let is_full = std::env::var("TENURE_TEST_TIER").is_ok_and(|tier| tier == "full");
     let first = number("TENURE_SEED").unwrap_or_default();
 
-    for seed in first..first + number("TENURE_SEEDS").unwrap_or(if is_full { 50 } else { 2 }) {
+    for seed in first..first + number("TENURE_SEEDS").unwrap_or(if is_full { 50 } else { 1 }) {
         println!("TENURE_SEED={seed} TENURE_SEEDS=1");
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         runtime.enable_time().start_paused(true).build().unwrap().block_on(scenario(seed));

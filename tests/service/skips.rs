@@ -46,7 +46,12 @@ fn skip_of_a_hanging_record_waits_for_its_result_unless_it_has_a_timeout() {
 
     let Some(pipeline) = bills_pipeline(1) else { return };
     let hangs = Arc::new(AtomicBool::new(false));
-    let service = pipeline.service::<Tx>(&[]).with_state(Arc::clone(&hangs));
+
+    // The drain deadline is at least as long as the lease.
+    let mut settings = pipeline.settings(&pipeline.name, &[]);
+    settings.lease.ttl_ms = 25_000;
+    let service = Service::<Tx>::new(settings).with_state(Arc::clone(&hangs));
+
     pipeline.produce(0, &["1", "2", "3"]);
     let _running = start(service.on(&*pipeline.name, hang_at_two));
     eventually(|| hangs.load(Ordering::SeqCst), |hangs| *hangs);
@@ -55,6 +60,8 @@ fn skip_of_a_hanging_record_waits_for_its_result_unless_it_has_a_timeout() {
     assert_eq!(pipeline.tenure(&format!("{skip} --timeout-ms 3s")).status.code(), Some(3));
 
     assert!(pipeline.printed(skip).contains("is kept as a dead letter"));
+    let why = pipeline.why("@");
+    assert!(!why.contains("has not finished") && !why.contains("no progress"), "{why}");
     assert_eq!(pipeline.db.sql(LETTERS), KEPT);
     pipeline.db.reaches(BILLS, "1 3");
 }

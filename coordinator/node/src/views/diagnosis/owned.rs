@@ -225,6 +225,16 @@ impl Known<'_> {
             return Some(Diagnosis::new(Problem::Stalled, cause, next));
         }
 
+        // A ported service reports this for as long as the old release runs.
+        if error.contains("waiting for Kafka group") {
+            let next = "wait: the service starts once the old consumers have stopped";
+            return Some(Diagnosis::new(
+                Problem::ErrorReported,
+                format!("{name} is not read yet{error}"),
+                next,
+            ));
+        }
+
         if !error.is_empty() {
             return Some(Diagnosis::new(
                 Problem::ErrorReported,

@@ -1,7 +1,8 @@
 //! Partitions without evidence of progress, and what members know about the cause.
 
+use tenure_core::reset::ResetStage;
 use tenure_core::state::PartitionState;
-use tenure_model::{MemberId, NextOffset, Partition};
+use tenure_model::{MemberId, NextOffset, OffsetTarget, Partition};
 use tenure_proto::v1;
 
 use super::{Diagnosis, Known, Problem, seconds};
@@ -36,6 +37,7 @@ impl Known<'_> {
         let held = held.as_ref();
         let blocking_ms = || self.blocking_ms(name, found.ownership.owner()?);
         let waited_ms = self.no_progress_ms(partition, found, held).or_else(blocking_ms);
+        let waited_ms = waited_ms.filter(|ms| !self.has_skipped_within(found, *ms));
         let problem = diagnosis.as_ref().map(|found| found.problem);
 
         if matches!(problem, Some(Problem::SinkUnreachable | Problem::AcquireFails)) {
@@ -76,6 +78,16 @@ impl Known<'_> {
                 Diagnosis::new(Problem::NoProgress, stuck, next)
             }
         })
+    }
+
+    /// Whether a skip of the last `ms` has passed its record. Until the next heartbeat, the owner's report still has that call.
+    fn has_skipped_within(&self, found: &PartitionState, ms: u64) -> bool {
+        let Some(reset) = &found.offset_reset else { return false };
+        let has_moved =
+            matches!(reset.stage, ResetStage::Done(moved) if moved.from != Some(moved.to));
+        let age_ms = self.heard.now.0.saturating_sub(reset.asked.time.0);
+
+        matches!(reset.to, OffsetTarget::Past(_)) && has_moved && age_ms < ms
     }
 
     /// A partition that waits behind the slow call of another one, whose diagnosis reports any problem.

@@ -21,7 +21,12 @@ impl Known<'_> {
     /// A member that halts its rollout, although it is not drained.
     pub(super) fn of_halt(&self, name: &MemberId) -> Option<Diagnosis> {
         let (evidence, next) = self.halt(name)?.split_once("; ")?;
-        let cause = format!("the rollout halts at {}: {evidence}", self.who(name));
+        let mut cause = format!("the rollout halts at {}: {evidence}", self.who(name));
+
+        let error = self.heard.status(self.id, name)?.last_trouble();
+        if !error.is_empty() {
+            cause += &format!("\nits last error: {error}");
+        }
         Some(Diagnosis::new(Problem::RolloutHalted, cause, format!("check its log\n{next}")))
     }
 

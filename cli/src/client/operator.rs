@@ -23,7 +23,7 @@ pub(crate) struct OperatorArgs {
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Token that a dry run printed. The change is refused if it would now do something else.
-    /// For a reset, the token covers the targets, but not the counts.
+    /// For a reset or a replay, the token covers the targets, but not the counts.
     #[arg(long, value_name = "TOKEN", conflicts_with = "dry_run", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) confirm: Option<String>,
     /// Idempotency key: a request that is repeated with the same ID is applied once. Default: random.

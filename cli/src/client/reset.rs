@@ -339,10 +339,10 @@ impl Reset<'_> {
 
             line(&effect);
             if !self.is_skip() {
-                line("the owners look up each target when they apply the reset, so these counts can change, also with --confirm");
+                line("these counts change until the owners apply the reset, also with --confirm");
             }
             if self.common_target() == Some(OffsetTarget::Latest) {
-                line("records that arrive until then are skipped too; to prevent that, give an offset");
+                line("records that arrive until you run the command are skipped too; to prevent that, give an offset");
             }
             if resolved.is_empty() && matches!(self.common_target(), Some(OffsetTarget::At(_))) {
                 line("an offset outside the log becomes its nearer end; --kafka BROKERS checks that");

@@ -248,6 +248,7 @@ fn would_come_again(
             table.checked_row(one.known_from_unix_ms > 0, cells);
         }
         table.print();
+        line("the records of others grow until the replay is applied, also with --confirm");
         print_confirm(token);
     });
 }

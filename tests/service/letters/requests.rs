@@ -141,7 +141,10 @@ fn retry_leaves_a_letter_that_the_group_will_read_again() {
 
     let printed = pipeline.printed("letters retry @ --all -r test");
 
-    assert!(printed.contains("made due: 1 ") && printed.contains("left in place: 1 "), "{printed}");
+    assert!(
+        printed.contains("for a retry: 1 ") && printed.contains("left in place: 1 "),
+        "{printed}"
+    );
     assert_eq!(pipeline.db.sql(LETTERS), "1");
 }
 

@@ -131,8 +131,8 @@ pub(super) fn change(
     let verb = match (change, dry_run) {
         (Change::Retry, true) if is_in_topic => "would retry",
         (Change::Retry, false) if is_in_topic => "retried",
-        (Change::Retry, true) => "would make due",
-        (Change::Retry, false) => "made due",
+        (Change::Retry, true) => "would queue for a retry",
+        (Change::Retry, false) => "queued for a retry",
         (Change::Undo, true) => "would turn into dead letters",
         (Change::Undo, false) => "turned into dead letters",
         (Change::Discard, true) => "would discard",

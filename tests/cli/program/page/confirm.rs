@@ -68,7 +68,7 @@ fn reset_of_a_paused_partition_warns_of_the_end_and_explains_its_result() {
     browser.click("#details", "Reset offset…");
     browser.fill("[name=to]", "offset");
     browser.fill("[name=offset]", "1000");
-    browser.shows(".preview", "later records can be skipped too");
+    browser.shows(".preview", "all of it is skipped");
     browser.fill("[name=reason]", "test");
     browser.click("#action", "Reset offset");
     browser.shows("#result", "pending until the partition is resumed");

@@ -136,7 +136,7 @@ class ActionForm {
     try {
       const plan = await this.action.plan(this.values());
       const response = await call(this.action.method, { ...plan.request, context: DRY_RUN });
-      const content = "moves" in response ? await operatorPreview(response, plan) : letterCounts(response, false);
+      const content = "moves" in response ? await operatorPreview(response, plan) : letterCounts(response, "Affects");
       if (this.requestId !== requestId) return;
 
       this.plan = plan;
@@ -190,7 +190,10 @@ class ActionForm {
     this.form.replaceChildren(this.form.children[0], outcome, h("div.tools", {}, close));
     close.focus();
 
-    const applied = "moves" in response ? [h("p", {}, "The request is applied.")] : letterCounts(response, true);
+    const applied =
+      "moves" in response
+        ? [h("p", {}, "The request is applied.")]
+        : letterCounts(response, letterResult ? "Queued" : "Applied to");
     const poll = "moves" in response ? result?.bind(null, response) : letterResult;
     render(outcome, ...applied, !poll && "moves" in response && response.moves.length > 0 && moveList(response));
 
@@ -220,13 +223,13 @@ async function operatorPreview(response, { preview }) {
 
 /**
  * @param {LetterChange} change
- * @param {boolean} isApplied
+ * @param {string} verb
  * @returns {Child[]}
  */
-function letterCounts({ changed, left, skipped, rejected, repeated, topic }, isApplied) {
+function letterCounts({ changed, left, skipped, rejected, repeated, topic }, verb) {
   const skips = count(skipped, "skipped record");
   return [
-    h("p", {}, `${isApplied ? "Applied to" : "Affects"} ${count(changed, "letter")}.`),
+    h("p", {}, `${verb} ${count(changed, "letter")}.`),
     rejected > 0 && h("p.error", {}, `${count(rejected, "letter")} failed again, and returned to the list.`),
     repeated && h("p", {}, "An earlier attempt may have changed more."),
     left > 0 && h("p", {}, `Leaves ${count(left, "letter")} that the group will read again.`),

@@ -18,7 +18,8 @@ const PARTITIONS_MAX = 10_000;
 const BY_OFFSETS = "Transactions and compaction leave offsets without a record, so fewer records may be affected.";
 const ESTIMATED =
   "These numbers change while the group runs, and an offset outside the log becomes its nearer end. " + BY_OFFSETS;
-const UNTIL_APPLIED = "The end of the log is looked up when the reset is applied, so later records can be skipped too.";
+const UNTIL_CONFIRMED = "Records that arrive until you confirm are skipped too.";
+const UNTIL_APPLIED = "If the log is still shorter when the reset is applied, all of it is skipped.";
 const PENDING = "pending";
 
 /** Problems in which one record may block a partition, although the diagnosis names none. */
@@ -254,12 +255,12 @@ function preview(partitions, to) {
   });
 
   // The coordinator does not know where the log of a paused partition ends.
-  const mayReachEnd = to.latest || rows.some((row) => row.info.end_offset === undefined && shiftOf(row) > 0);
+  const mayPassEnd = rows.some((row) => row.info.end_offset === undefined && shiftOf(row) > 0);
   // A time is taken to lie before the offset.
   const repeated = rows.map((row) => (shiftOf(row) >= 0 ? 0 : row.info.finished_count));
   return [
     ...offsetList(rows, "about "),
-    mayReachEnd && h("p", {}, h("strong", {}, UNTIL_APPLIED)),
+    (to.latest || mayPassEnd) && h("p", {}, h("strong", {}, to.latest ? UNTIL_CONFIRMED : UNTIL_APPLIED)),
     h("p.note", {}, to.since_unix_ms === undefined ? ESTIMATED : "Only the owners can look up the offsets of a time."),
     !to.latest && repeatedNote(repeated),
   ];

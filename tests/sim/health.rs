@@ -79,7 +79,7 @@ fn bad_release_stays_unready_while_its_only_partition_is_on_trial() {
     for seed in seeds(20) {
         let script = Script { share: 2, ..Script::busy(Kind::Release, Twist::Nothing, seed, 260) };
         check(script, |facts| {
-            facts.guilty_share_max == 1 && facts.verdict_count == 2 && facts.ready_again_count == 0
+            facts.guilty_share_max == 1 && facts.verdict_count == 2 && facts.ended_halt_count == 0
         });
     }
 }

@@ -200,10 +200,19 @@ impl Evidence {
             !loan.is_rejection && stall.is_some_and(|stall| !stall.is_shared())
         });
 
+        // The witness has passed the record, which ends the stall before the log has the result of the trial.
+        let ending = record.trials().filter(|trial| {
+            let stall = self.stalls.0.get(&trial.partition);
+            !trial.is_rejection
+                && trial.record.is_some()
+                && stall.is_none_or(|stall| stall.record != trial.record)
+        });
+
         // The partition returns after a lost trial, and its next record needs some time to fail.
         let lost =
             member.score.last_lost_trial.as_ref().filter(|(at, _)| now.since(*at) < STUCK_MS);
-        let tried = lent.map(|(at, _)| *at).chain(lost.map(|(_, trial)| trial.partition));
+        let trials = ending.chain(lost.map(|(_, trial)| trial.clone()));
+        let tried = lent.map(|(at, _)| *at).chain(trials.map(|trial| trial.partition));
 
         let (partition, fault) = match failing.chain(tried).min() {
             Some(partition) => (partition, "keeps failing"),

@@ -111,6 +111,7 @@ impl Deployment {
 
             let is_failing = rollout.halt.is_some();
             truth.facts.ready_again_count += usize::from(pod.has_verdict && !is_failing);
+            truth.facts.ended_halt_count += usize::from(pod.is_failing && !is_failing);
             pod.has_verdict = is_failing && (pod.has_verdict || rollout.is_failing);
             pod.is_failing = is_failing;
             truth.facts.has_halted |= is_failing;

@@ -39,6 +39,8 @@ pub struct Facts {
     pub old_stopped_count: usize,
     /// How often the probe of a pod has passed after a verdict.
     pub ready_again_count: usize,
+    /// How often a pod has stopped halting the rollout.
+    pub ended_halt_count: usize,
     /// Whether all pods run the Deployment's release and are ready.
     pub is_rolled_out: bool,
     /// Whether an old pod of a generated rollout remained ten minutes after the usual time.

@@ -342,7 +342,7 @@ impl Reset<'_> {
                 line("these counts change until the owners apply the reset, also with --confirm");
             }
             if self.common_target() == Some(OffsetTarget::Latest) {
-                line("records that arrive until you run the command are skipped too; to prevent that, give an offset");
+                line("records that arrive until you run the command are skipped too; to prevent that, pause the group and give an offset");
             }
             if resolved.is_empty() && matches!(self.common_target(), Some(OffsetTarget::At(_))) {
                 line("an offset outside the log becomes its nearer end; --kafka BROKERS checks that");

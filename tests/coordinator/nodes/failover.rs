@@ -39,8 +39,8 @@ fn replace(cluster: &mut Cluster) -> Duration {
     let killed = Instant::now();
     cluster.kill(old);
     let is_replaced = || {
-        let known = block_on(client.describe_cluster(DescribeClusterRequest {})).unwrap();
-        ![0, old].contains(&known.into_inner().leader)
+        let known = block_on(client.describe_cluster(DescribeClusterRequest {}));
+        known.is_ok_and(|known| ![0, old].contains(&known.into_inner().leader))
     };
     assert!(happens(is_replaced), "{}", cluster.output());
     let after = killed.elapsed();

@@ -25,6 +25,9 @@ const WAITING_BYTES: usize = 8 * 1024 * 1024;
 /// While records are ready to start, a window is refilled only when this part of it is free, which keeps batches large.
 const REFILL_DIVISOR: usize = 8;
 
+/// Records that wait only for a slot may take this part of a window's bytes. The rest is for those that others hold up.
+const READY_DIVISOR: usize = 64;
+
 /// How many due records a window takes at once.
 const DUE_RECORDS: usize = 100;
 
@@ -78,11 +81,18 @@ impl<'a, X: Transaction> Scheduler<'a, '_, X> {
             return None;
         }
 
+        // Slow calls occupy all slots. Further records would start no sooner, and would leave the budget of the source.
         let capacity = self.capacity();
+        let ready_bytes = self.window.ready_bytes();
+        let ready_bytes_max = capacity.bytes / READY_DIVISOR;
+        if ready_bytes > ready_bytes_max / 2 {
+            return None;
+        }
+
         let (record_count, size_bytes) = self.window.size();
         let room = Limits {
             records: capacity.records - record_count,
-            bytes: capacity.bytes - size_bytes,
+            bytes: (capacity.bytes - size_bytes).min(ready_bytes_max - ready_bytes),
             ..capacity
         };
 

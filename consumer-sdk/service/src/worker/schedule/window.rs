@@ -309,6 +309,16 @@ impl<T> Window<T> {
         self.ready.iter().any(|ready| ready.first().is_some_and(|id| *id < self.start_limit))
     }
 
+    /// The estimated size of the records that wait only for a slot. In an outage they wait for probes, and do not count.
+    pub(super) fn ready_bytes(&self) -> usize {
+        if self.probe_at.is_some() {
+            return 0;
+        }
+
+        let ready_count: usize = self.ready.iter().map(BTreeSet::len).sum();
+        self.size_bytes / self.records.len().max(1) * ready_count
+    }
+
     /// The oldest unfinished record, or the next one to arrive.
     pub(super) fn offset(&self) -> NextOffset {
         self.offset_after(0)

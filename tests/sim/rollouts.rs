@@ -130,6 +130,13 @@ fn partition_returns_to_a_capped_lender_during_a_rebalance() {
 }
 
 #[test]
+fn owner_whose_lease_ends_in_an_outage_skips_no_type_of_the_first_member_after_it() {
+    let script = Script::rollout(Release::RenamesType, 790_662_380);
+    assert_eq!(script.twist, Twist::Rejoin);
+    check_safety(script, &script.play());
+}
+
+#[test]
 fn owner_that_is_cut_off_skips_no_new_type() {
     let runs = play(&[Release::AddsType], 20, |script, rollout| {
         *script = Script { twist: Twist::CutOff, member_count: 2, victim: 0, ..*script };

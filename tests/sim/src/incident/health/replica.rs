@@ -28,6 +28,9 @@ pub(super) struct Replica {
     /// `None` once the process was killed.
     session: Option<Machine>,
     is_stopped: bool,
+    /// How long it works while it is cut off.
+    endurance_ms: u64,
+    last_contact_ms: u64,
     stream: Option<u64>,
     inputs: VecDeque<Input>,
     grants: BTreeMap<Partition, Grant>,
@@ -53,6 +56,8 @@ impl Replica {
             name: settings.member.clone(),
             hangs_at: None,
             is_cut_off: false,
+            endurance_ms: settings.lease.ttl_ms + settings.continue_for.as_secs() * 1_000,
+            last_contact_ms: process.started_ms,
             session: Some(Machine::new(settings)),
             is_stopped: false,
             stream: None,
@@ -88,7 +93,12 @@ impl Replica {
         };
         self.shared.rollout.clone_from(session.rollout());
 
-        for grant in self.grants.values_mut() {
+        // The session of a process that is cut off gets no ticks, and so cannot end the lease itself.
+        if !self.is_cut_off {
+            self.last_contact_ms = truth.now_ms;
+        }
+        let may_work = truth.now_ms < self.last_contact_ms + self.endurance_ms;
+        for grant in self.grants.values_mut().filter(|_| may_work) {
             grant.step(&mut self.shared, node, truth);
         }
         self.grants.retain(|_, grant| !grant.is_released);

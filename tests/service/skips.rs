@@ -67,6 +67,39 @@ fn skip_of_a_hanging_record_waits_for_its_result_unless_it_has_a_timeout() {
 }
 
 #[test]
+fn skip_of_a_hanging_record_leaves_the_next_one_diagnosed() {
+    async fn hang_at_zero(cents: Message<i64>, tx: &mut Tx) -> Result<()> {
+        if *cents == 0 {
+            std::future::pending::<()>().await;
+        }
+        bill(cents, tx).await
+    }
+
+    let Some(mut pipeline) = bills_pipeline(1) else { return };
+    let name = pipeline.name.clone();
+
+    // It would count the record that has finished beyond the offset as lag.
+    pipeline.auditor = None;
+    for (key, cents) in [("down", "0"), ("down", "0"), ("up", "3")] {
+        pipeline.send(0, key, Some(cents));
+    }
+    pipeline.flush();
+
+    let mut settings = pipeline.settings(&name, &[]);
+    settings.lease.ttl_ms = 25_000;
+    let topic = Topic::json(&name).parallel_keys(4);
+    let _running = start(Service::<Tx>::new(settings).on(topic, hang_at_zero));
+    pipeline.db.reaches(BILLS, "3");
+
+    pipeline.why_shows(&format!("tenure offsets skip {name} {name}/0 --at 0"));
+    pipeline.operate("offsets skip @ @/0 --at 0");
+    pipeline.why_shows(&format!("tenure offsets skip {name} {name}/0 --at 1"));
+
+    assert_eq!(pipeline.db.sql("SELECT record_offset FROM tenure_dead_letter"), "0");
+    assert_eq!(pipeline.db.sql(BILLS), "3");
+}
+
+#[test]
 fn skipped_record_commits_with_its_offset_and_only_its_id_retries_it() {
     let Some(pipeline) = bills_pipeline(1) else { return };
     let (_running, is_fixed) = stall(&pipeline, &[("TENURE_DEAD_LETTERS_IN_A_ROW", "1")]);

@@ -83,11 +83,9 @@ impl Known<'_> {
     /// Whether a skip of the last `ms` has passed its record. Until the next heartbeat, the owner's report still has that call.
     fn has_skipped_within(&self, found: &PartitionState, ms: u64) -> bool {
         let Some(reset) = &found.offset_reset else { return false };
-        let has_moved =
-            matches!(reset.stage, ResetStage::Done(moved) if moved.from != Some(moved.to));
         let age_ms = self.heard.now.0.saturating_sub(reset.asked.time.0);
 
-        matches!(reset.to, OffsetTarget::Past(_)) && has_moved && age_ms < ms
+        offset_after_skip(found).is_some() && age_ms < ms
     }
 
     /// A partition that waits behind the slow call of another one, whose diagnosis reports any problem.
@@ -196,9 +194,11 @@ impl Known<'_> {
     }
 
     fn waited_ms(&self, partition: Partition, found: &PartitionState, held: Option<&Held>) -> u64 {
+        // A skip has moved the offset in a sink, and no heartbeat has reported that yet.
+        let progress = committed_progress(found, held).max(offset_after_skip(found));
+
         let sampled = self.heard.waits(self.id);
-        let sampled = sampled
-            .and_then(|(waits, now)| waits.of(partition, committed_progress(found, held), now));
+        let sampled = sampled.and_then(|(waits, now)| waits.of(partition, progress, now));
         let reported = held.filter(|held| held.phase.should_advance()).map(|held| held.still_ms);
         sampled.max(reported).unwrap_or(0)
     }
@@ -356,6 +356,15 @@ impl Known<'_> {
         let is_first = committed(found, held) == Some(call.offset);
         NextOffset::new(call.offset).ok().filter(|_| is_first && call_count == 1)
     }
+}
+
+/// The offset to which the partition's last reset has moved it, if that was a skip and has passed its record.
+fn offset_after_skip(found: &PartitionState) -> Option<u64> {
+    let reset = found.offset_reset.as_ref()?;
+    let ResetStage::Done(moved) = reset.stage else { return None };
+
+    (matches!(reset.to, OffsetTarget::Past(_)) && moved.from != Some(moved.to))
+        .then(|| moved.to.get())
 }
 
 /// The records and the age of the call of the partition `name`, or else of the longest call, behind which it may wait.

@@ -1,9 +1,15 @@
 //! Every role and every call, as docs/reference/access.md has them.
 
 use std::collections::BTreeMap;
+use std::process::Command;
+use std::slice::from_ref;
 
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
+use tenure_harness::cluster::block_on;
+use tenure_harness::load::{Load, Shape};
+use tenure_harness::process::tenure_bin;
+use tenure_harness::wait::eventually;
 use tenure_proto::{DESCRIPTORS, Rpc, v1};
 
 use super::certificates::ask_as_node;
@@ -129,6 +135,31 @@ async fn groups_of_others_are_neither_touched_nor_seen() {
         assert!(seen.iter().eq(&want), "{seen:?}");
     }
     secured.node.stop().await;
+}
+
+#[test]
+fn observer_previews_a_replay_but_gets_no_token() {
+    let access = client("ann", "operator", "*") + &client("bob", "observer", "*");
+    let secured = block_on(SecuredNode::start(&access, "127.0.0.1"));
+    let address = secured.node.client_address().to_string();
+    let load = Load::start_as(Some(&secured.token("ann")), from_ref(&address), Shape::default());
+
+    let preview = |name: &str| {
+        secured.token(name);
+        let mut command = Command::new(tenure_bin());
+        command.args(["replay", load.group().as_str(), "--since", "1 hour ago"]);
+        command.args(["--dry-run", "--reason", "test"]).env("TENURE_COORDINATORS", &address);
+        command.env("TENURE_AUTHORITY", secured.file("authority.pem"));
+        command.env("TENURE_TOKEN_FILE", secured.file(&format!("{name}.token")));
+        command.output().unwrap()
+    };
+    let token_line = "--confirm ";
+    eventually(|| preview("ann"), |ran| String::from_utf8_lossy(&ran.stdout).contains(token_line));
+
+    let ran = preview("bob");
+    let shown = String::from_utf8_lossy(&ran.stdout);
+    assert!(ran.status.success() && shown.contains("would be reprocessed"), "{ran:?}");
+    assert!(!shown.contains(token_line), "{shown}");
 }
 
 /// The control: where nobody is asked who he is, the same calls go through.

@@ -75,7 +75,8 @@ fn service_replaces_a_running_consumer_with_the_same_properties_file() {
 
     let variables = [("KAFKA_CONFIG", file.path().to_str().unwrap()), SETTLES_SOON];
     let running = billing(&pipeline, &pipeline.name, &variables);
-    pipeline.why_shows(&format!("waiting for Kafka group {group_id} to become empty"));
+    let why = pipeline.why_shows(&format!("waiting for Kafka group {group_id} to become empty"));
+    assert!(why.contains("once the old consumers have stopped"), "{why}");
     bill_in_loop("2");
     plain.commit_consumer_state(CommitMode::Sync).unwrap();
     drop(plain);

@@ -198,6 +198,15 @@ mod tests {
     }
 
     #[test]
+    fn failing_member_is_named_by_its_process() {
+        let client = "depot-7:4242".to_owned();
+        let failing = v1::MemberInfo { client, ..member("m-1", "new failing halts") };
+
+        let (_, text) = Progress::new(None).judge(&[failing], Duration::ZERO);
+        assert!(text.contains("depot-7:4242 (m-1)"), "{text}");
+    }
+
+    #[test]
     fn release_without_records_is_undecided_if_the_old_members_had_some() {
         let mut progress = Progress::new(None);
         progress.judge(&[member("old", "some"), member("new", "new")], Duration::ZERO);

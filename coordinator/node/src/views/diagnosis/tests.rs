@@ -477,9 +477,10 @@ const CASES: &[Case] = &[
         |scene| {
             let halt = "a record keeps failing; roll back".to_owned();
             scene.status.rollout = Some(v1::MemberRollout { halt, ..Default::default() });
+            scene.status.last_error = "KeyError".to_owned();
         },
         Problem::RolloutHalted,
-        "the rollout halts at ann: a record keeps failing",
+        "the rollout halts at ann: a record keeps failing\nits last error: KeyError",
     ),
     (
         |scene| {

@@ -480,7 +480,7 @@ const CASES: &[Case] = &[
             scene.status.last_error = "KeyError".to_owned();
         },
         Problem::RolloutHalted,
-        "the rollout halts at ann: a record keeps failing\nits last error: KeyError",
+        "the rollout halts at ann: a record keeps failing; its last error: KeyError",
     ),
     (
         |scene| {

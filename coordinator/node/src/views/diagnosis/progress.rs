@@ -35,7 +35,10 @@ impl Known<'_> {
     ) -> Option<Diagnosis> {
         let held = self.held(partition, found);
         let held = held.as_ref();
-        let blocking_ms = || self.blocking_ms(name, found.ownership.owner()?);
+        let blocking_ms = || {
+            let owner = found.ownership.owner()?;
+            self.blocking_ms(name, owner).filter(|_| !self.reports_skipped_call(name, owner, found))
+        };
         let waited_ms = self.no_progress_ms(partition, found, held).or_else(blocking_ms);
         let waited_ms = waited_ms.filter(|ms| !self.has_skipped_within(found, *ms));
         let problem = diagnosis.as_ref().map(|found| found.problem);
@@ -86,6 +89,14 @@ impl Known<'_> {
         let age_ms = self.heard.now.0.saturating_sub(reset.asked.time.0);
 
         offset_after_skip(found).is_some() && age_ms < ms
+    }
+
+    /// Whether the owner's report has the call of a record that was skipped since. That call is older than the report says.
+    fn reports_skipped_call(&self, name: &str, owner: &MemberId, found: &PartitionState) -> bool {
+        self.running_call(name, owner).is_some_and(|call| {
+            Some(call.offset) < offset_after_skip(found)
+                && self.has_skipped_within(found, call.running_ms + STILL_REPORTED_MS)
+        })
     }
 
     /// A partition that waits behind the slow call of another one, whose diagnosis reports any problem.
@@ -194,11 +205,9 @@ impl Known<'_> {
     }
 
     fn waited_ms(&self, partition: Partition, found: &PartitionState, held: Option<&Held>) -> u64 {
-        // A skip has moved the offset in a sink, and no heartbeat has reported that yet.
-        let progress = committed_progress(found, held).max(offset_after_skip(found));
-
         let sampled = self.heard.waits(self.id);
-        let sampled = sampled.and_then(|(waits, now)| waits.of(partition, progress, now));
+        let sampled = sampled
+            .and_then(|(waits, now)| waits.of(partition, committed_progress(found, held), now));
         let reported = held.filter(|held| held.phase.should_advance()).map(|held| held.still_ms);
         sampled.max(reported).unwrap_or(0)
     }

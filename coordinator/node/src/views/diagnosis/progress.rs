@@ -35,12 +35,11 @@ impl Known<'_> {
     ) -> Option<Diagnosis> {
         let held = self.held(partition, found);
         let held = held.as_ref();
-        let blocking_ms = || {
-            let owner = found.ownership.owner()?;
-            self.blocking_ms(name, owner).filter(|_| !self.reports_skipped_call(name, owner, found))
-        };
+        let blocking_ms = || self.blocking_ms(name, found.ownership.owner()?);
         let waited_ms = self.no_progress_ms(partition, found, held).or_else(blocking_ms);
-        let waited_ms = waited_ms.filter(|ms| !self.has_skipped_within(found, *ms));
+        let waited_ms = waited_ms.filter(|ms| {
+            !self.has_skipped_within(found, *ms) && !self.reports_skipped_call(name, found)
+        });
         let problem = diagnosis.as_ref().map(|found| found.problem);
 
         if matches!(problem, Some(Problem::SinkUnreachable | Problem::AcquireFails)) {
@@ -92,8 +91,9 @@ impl Known<'_> {
     }
 
     /// Whether the owner's report has the call of a record that was skipped since. That call is older than the report says.
-    fn reports_skipped_call(&self, name: &str, owner: &MemberId, found: &PartitionState) -> bool {
-        self.running_call(name, owner).is_some_and(|call| {
+    fn reports_skipped_call(&self, name: &str, found: &PartitionState) -> bool {
+        let call = found.ownership.owner().and_then(|owner| self.running_call(name, owner));
+        call.is_some_and(|call| {
             Some(call.offset) < offset_after_skip(found)
                 && self.has_skipped_within(found, call.running_ms + STILL_REPORTED_MS)
         })

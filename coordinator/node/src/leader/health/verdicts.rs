@@ -195,24 +195,18 @@ impl Evidence {
         let own = self.own_failures(member).filter(|(_, failure)| failure.is_lasting(now));
         let failing =
             own.filter(|(_, failure)| failure.failed_at > *healthy_since).map(|(at, _)| *at);
+
+        // The witness passes the record, which ends the stall before the log has the result of the trial.
         let lent = record.loans().filter(|(at, loan)| {
             let stall = self.stalls.0.get(at).filter(|stall| stall.record == loan.record);
-            !loan.is_rejection && stall.is_some_and(|stall| !stall.is_shared())
-        });
-
-        // The witness has passed the record, which ends the stall before the log has the result of the trial.
-        let ending = record.trials().filter(|trial| {
-            let stall = self.stalls.0.get(&trial.partition);
-            !trial.is_rejection
-                && trial.record.is_some()
-                && stall.is_none_or(|stall| stall.record != trial.record)
+            let is_on_trial = loan.record.is_some() && loan.trial(**at).is_some();
+            !loan.is_rejection && stall.map_or(is_on_trial, |stall| !stall.is_shared())
         });
 
         // The partition returns after a lost trial, and its next record needs some time to fail.
         let lost =
             member.score.last_lost_trial.as_ref().filter(|(at, _)| now.since(*at) < STUCK_MS);
-        let trials = ending.chain(lost.map(|(_, trial)| trial.clone()));
-        let tried = lent.map(|(at, _)| *at).chain(trials.map(|trial| trial.partition));
+        let tried = lent.map(|(at, _)| *at).chain(lost.map(|(_, trial)| trial.partition));
 
         let (partition, fault) = match failing.chain(tried).min() {
             Some(partition) => (partition, "keeps failing"),

@@ -102,6 +102,16 @@ fn killed_cluster_migrates_from_a_majority_and_current_consumers_resume() {
     workers.kill("first");
     let acknowledged = workers.commits(&nodes);
 
+    // The node refuses the old names of its settings, which the manual says to replace.
+    let refused = nodes.tenure(CURRENT, "serve --config node-2.toml").output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("[cluster_settings]"), "{refused:?}");
+    let rename = |text: &str| {
+        text.replace("[deadlines]\nsettle_ms", "[cluster_settings]\nrebalance_delay_ms")
+    };
+    let file = nodes.path("node-2.toml");
+    fs::write(&file, rename(&fs::read_to_string(&file).unwrap())).unwrap();
+    nodes.settings = rename(settings);
+
     let original = read_tree(&nodes.path("node-2"));
     assert_fails(&mut nodes.tenure(CURRENT, "serve --config node-2.toml"), "cluster migrate");
     assert_fails(&mut export(&nodes, &["node-2", "node-2"]), "not a majority");

@@ -66,7 +66,9 @@ groups! { $
     interruptions:
         deadline::shutdown_lets_a_call_finish,
         deadline::statement_is_cancelled_when_the_lease_ends,
-        deadline::call_on_a_silent_connection_is_repeated_on_a_new_one;
+        deadline::call_on_a_silent_connection_is_repeated_on_a_new_one,
+        deadline::commit_on_a_silent_connection_is_resolved_on_a_new_one;
+    slow_commit: deadline::slow_commit_is_not_given_up;
     silent_pool: deadline::call_on_a_silent_connection_is_repeated_on_a_new_one;
     silence: deadline::silent_database_is_named_instead_of_the_handler;
     takeover_behind_a_pooler: deadline::suspended_owner_with_row_locks_is_replaced_behind_a_pooler;
@@ -107,7 +109,7 @@ groups! { $
 // share. `latin1` runs there for each client library of Rust and Python, and for each kind of transaction.
 drivers! {
     tokio_postgres(Rust, Postgres):
-        [faults, turns, hangs, letters, opinions, rejecting_release, hanging_release, crashing_release, opt_out, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters, repeats, privacy],
+        [faults, turns, hangs, letters, opinions, rejecting_release, hanging_release, crashing_release, opt_out, runs, runs_behind_a_pooler, local, settings, read_only, slow, deadlines, reports, interruptions, slow_commit, silence, takeover_behind_a_pooler, batches, blocked_batches, timeouts, latin1, partitions, counters, repeats, privacy],
         full [verdict_time, bounds, long_outages, programs, pooled_programs, statistics];
     tokio_postgres_shared(Rust, Postgres): [faults, shared_timeouts, abandoned, latin1], full [partitions, bounds, programs, pooled_programs, statistics];
     tokio_postgres_queued(Rust, Postgres): [faults, read_only, pooler, latin1], full [privacy, abandoned, partitions, counters, bounds, programs, pooled_programs, statistics];

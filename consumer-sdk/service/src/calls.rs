@@ -36,7 +36,11 @@ enum LastCall {
     /// Its statement may still run at the server.
     Cancelled,
     Failed,
-    Succeeded(Range<Instant>),
+    Succeeded {
+        times: Range<Instant>,
+        activity: Option<Arc<dyn Activity>>,
+        has_callbacks: bool,
+    },
 }
 
 /// A running call. Dropping it before [`RunningCall::finish`] notes a cancellation.
@@ -88,17 +92,20 @@ impl Calls {
 
     /// When the last call started and returned, if it succeeded.
     pub(crate) fn succeeded(&self) -> Option<Range<Instant>> {
-        let LastCall::Succeeded(times) = &self.0.lock().last else { return None };
+        let LastCall::Succeeded { times, .. } = &self.0.lock().last else { return None };
         Some(times.clone())
     }
 
     /// The start of the running call, if that may be waiting for the database.
     pub(crate) async fn waiting_since(&self) -> Option<Instant> {
         let (since, activity) = self.running()?;
-        match activity {
-            Some(activity) => activity.is_waiting().await.then_some(since),
-            None => Some(since),
-        }
+        may_be_waiting(activity).await.then_some(since)
+    }
+
+    /// The end of the last call, if its commit may be waiting for the database.
+    pub(crate) async fn committing_since(&self) -> Option<Instant> {
+        let (since, activity) = self.committing()?;
+        may_be_waiting(activity).await.then_some(since)
     }
 
     /// Whether the running call waits for a database that did not respond to the last probe either.
@@ -152,20 +159,38 @@ impl Calls {
         let LastCall::Running { since, activity } = &self.0.lock().last else { return None };
         Some((*since, activity.clone()))
     }
+
+    /// A commit with callbacks returns only after them, so its duration says nothing about the connection.
+    fn committing(&self) -> Option<(Instant, Option<Arc<dyn Activity>>)> {
+        let LastCall::Succeeded { times, activity, has_callbacks: false } = &self.0.lock().last
+        else {
+            return None;
+        };
+        Some((times.end, activity.clone()))
+    }
+}
+
+async fn may_be_waiting(activity: Option<Arc<dyn Activity>>) -> bool {
+    match activity {
+        Some(activity) => activity.is_waiting().await,
+        None => true,
+    }
 }
 
 impl RunningCall<'_> {
-    pub(crate) fn finish(self, has_succeeded: bool) {
+    pub(crate) fn finish(self, has_succeeded: bool, has_callbacks: bool) {
         let last = &mut self.0.0.lock().last;
         *last = match last {
-            LastCall::Running { since, .. } if has_succeeded => {
-                LastCall::Succeeded(*since..Instant::now())
-            }
+            LastCall::Running { since, activity } if has_succeeded => LastCall::Succeeded {
+                times: *since..Instant::now(),
+                activity: activity.take(),
+                has_callbacks,
+            },
             LastCall::Running { .. }
             | LastCall::None
             | LastCall::Cancelled
             | LastCall::Failed
-            | LastCall::Succeeded(_) => LastCall::Failed,
+            | LastCall::Succeeded { .. } => LastCall::Failed,
         };
     }
 }

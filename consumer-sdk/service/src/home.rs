@@ -469,8 +469,9 @@ pub(crate) fn apply<'a, X: Transaction>(
             }
         };
 
+        let has_callbacks = works.iter().any(|work| work.has_callbacks());
         for call in calls {
-            call.finish(handled.is_ok());
+            call.finish(handled.is_ok(), has_callbacks);
         }
         handled
     }))

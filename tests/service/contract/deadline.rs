@@ -213,6 +213,41 @@ pub(super) fn call_on_a_silent_connection_is_repeated_on_a_new_one(driver: Drive
     assert_elapsed("the recovery", started.elapsed(), RECOVERY_MAX);
 }
 
+/// All other connections work, so only the state of the session at the server reveals the silence.
+pub(super) fn commit_on_a_silent_connection_is_resolved_on_a_new_one(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    let (proxy, url) = pipeline.db.proxy();
+    let worker = driver.start(&pipeline, &[("DATABASE_URL", &url)]);
+    worker.close_gate("inserted");
+    pipeline.submit(0, &Script::at(Handler).gate("inserted"));
+    worker.reaches("inserted");
+
+    proxy.hold_answers_after(b"COMMIT");
+    worker.open_gate("inserted");
+    assert!(proxy.answer_kept(TIMEOUT), "the worker does not commit");
+    let started = Instant::now();
+    pipeline.submit(0, &Script::default());
+
+    pipeline.audit();
+    assert_elapsed("the recovery", started.elapsed(), RECOVERY_MAX);
+}
+
+/// A deferred trigger makes the commit slower than the limit for a silent one.
+pub(super) fn slow_commit_is_not_given_up(driver: Driver) {
+    let Some(pipeline) = driver.pipeline(1) else { return };
+    pipeline.db.sql(
+        "CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(9); RETURN NULL; END'; \
+         CREATE CONSTRAINT TRIGGER pause AFTER INSERT ON handled INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION pause()",
+    );
+    pipeline.submit(0, &counted());
+
+    let worker = driver.start(&pipeline, &[]);
+
+    pipeline.audit();
+    assert_eq!(call_count(&worker), 1);
+    assert!(!worker.process.lines().concat().contains("stopped responding"));
+}
+
 /// New connections are silent too, so the service cannot tell whether the statement runs.
 pub(super) fn silent_database_is_named_instead_of_the_handler(driver: Driver) {
     let Some(pipeline) = driver.pipeline(1) else { return };

@@ -31,9 +31,12 @@ pub(crate) fn lock_name(table: &str, grant: &Grant) -> String {
 }
 
 /// Returns a row if the holder of the fence runs a statement, or has recently ended one.
+///
+/// The holder releases the named lock before it commits, so any slow commit counts as the holder's.
 pub(crate) fn select_at_work(table: &str, grant: &Grant) -> String {
     format!(
-        "SELECT 'x' FROM information_schema.processlist WHERE id = IS_USED_LOCK({}) AND (info IS NOT NULL OR time < 2)",
+        "SELECT 'x' FROM information_schema.processlist WHERE id = IS_USED_LOCK({}) AND (info IS NOT NULL OR time < 2) \
+         OR info = 'COMMIT' AND time >= 1",
         lock_name(table, grant)
     )
 }

@@ -341,6 +341,8 @@ impl MysqlTransaction {
         let more = more.map(|more| format!("; {more}")).unwrap_or_default();
         let statements = format!("{}{}{statements}{more}", self.before_unlock, self.unlock);
         let (limit, reconnect) = (self.limit, Arc::clone(&self.reconnect));
+        let pending = Arc::clone(&self.pending);
+        let _pending = pending.enter();
 
         // The handler has ignored the error of the statement that found this.
         if self.has_ended() {

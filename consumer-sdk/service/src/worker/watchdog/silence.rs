@@ -53,16 +53,44 @@ pub(super) async fn cuts_off(home: &impl Home, holder: Holder<'_>, calls: &Calls
         } else {
             calls.set_database_silent(false);
 
-            // The handler may be waiting on a connection that has just been found silent.
-            if !home.is_exhausted()
+            if let Some(at_work) = &at_work
+                && let Some(commit) = calls.committing_since().await
+                && commit.elapsed() >= PROBE_INTERVAL
+            {
+                check_commit(home, reconnect, at_work, calls, commit).await;
+            } else if !home.is_exhausted()
                 && reconnect.may_probe(PROBE_INTERVAL)
                 && probe(home, reconnect, "SELECT 'x'").await.is_none()
                 && reconnect.was_silent_within(HEAD_START)
             {
+                // The handler may be waiting on a connection that has just been found silent.
                 continue;
             }
         }
         sleep(PROBE_INTERVAL / 2).await;
+    }
+}
+
+/// Notes a silence if the commit that began at `since` gets no response, although the database does not run it.
+///
+/// If all silent connections are in use, a probe gets a new one, so its response says nothing about them.
+async fn check_commit(
+    home: &impl Home,
+    reconnect: &Reconnect,
+    at_work: &str,
+    calls: &Calls,
+    since: Instant,
+) {
+    // The shorter interval keeps the probes of slow handlers from taking every turn.
+    if home.is_exhausted() || !reconnect.may_probe(PROBE_INTERVAL / 2) {
+        return;
+    }
+
+    if probe(home, reconnect, at_work).await.is_some_and(|rows| rows.is_empty()) {
+        sleep(PROBE_MAX).await;
+        if calls.committing_since().await == Some(since) {
+            reconnect.note_silence();
+        }
     }
 }
 

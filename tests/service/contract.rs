@@ -68,7 +68,9 @@ groups! { $
         deadline::statement_is_cancelled_when_the_lease_ends,
         deadline::call_on_a_silent_connection_is_repeated_on_a_new_one,
         deadline::commit_on_a_silent_connection_is_resolved_on_a_new_one;
-    slow_commit: deadline::slow_commit_is_not_given_up;
+    slow_commit:
+        deadline::slow_commit_is_not_given_up,
+        deadline::slow_commit_is_not_given_up_without_track_activities;
     silent_pool: deadline::call_on_a_silent_connection_is_repeated_on_a_new_one;
     silence: deadline::silent_database_is_named_instead_of_the_handler;
     takeover_behind_a_pooler: deadline::suspended_owner_with_row_locks_is_replaced_behind_a_pooler;

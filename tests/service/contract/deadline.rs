@@ -232,9 +232,19 @@ pub(super) fn commit_on_a_silent_connection_is_resolved_on_a_new_one(driver: Dri
     assert_elapsed("the recovery", started.elapsed(), RECOVERY_MAX);
 }
 
-/// A deferred trigger makes the commit slower than the limit for a silent one.
 pub(super) fn slow_commit_is_not_given_up(driver: Driver) {
+    commit_slowly(driver, "on");
+}
+
+pub(super) fn slow_commit_is_not_given_up_without_track_activities(driver: Driver) {
+    commit_slowly(driver, "off");
+}
+
+/// A deferred trigger makes the commit slower than the limit for a silent one.
+fn commit_slowly(driver: Driver, track_activities: &str) {
     let Some(pipeline) = driver.pipeline(1) else { return };
+    let name = pipeline.db.sql("SELECT current_database()");
+    pipeline.db.sql(&format!("ALTER DATABASE {name} SET track_activities = {track_activities}"));
     pipeline.db.sql(
         "CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(9); RETURN NULL; END'; \
          CREATE CONSTRAINT TRIGGER pause AFTER INSERT ON handled INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION pause()",

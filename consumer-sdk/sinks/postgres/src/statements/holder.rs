@@ -61,9 +61,10 @@ impl Statements {
     /// Returns a row if the holder runs a statement, or has recently ended one.
     pub fn select_holder_at_work(&self, holder: Holder<'_>) -> String {
         // A session belongs to its login role. One that waits for its client may never get the rest of its statement.
+        // Without `track_activities`, the state of every session is `disabled`.
         format!(
             "SET LOCAL ROLE NONE; SELECT 1 FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE {} \
-             AND (state = 'active' AND wait_event_type IS DISTINCT FROM 'Client' \
+             AND (state IN ('active', 'disabled') AND wait_event_type IS DISTINCT FROM 'Client' \
                  OR state_change > clock_timestamp() - interval '2 s')",
             self.holds_fence(holder)
         )

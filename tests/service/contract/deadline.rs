@@ -216,7 +216,12 @@ pub(super) fn call_on_a_silent_connection_is_repeated_on_a_new_one(driver: Drive
 /// All other connections work, so only the state of the session at the server reveals the silence.
 pub(super) fn commit_on_a_silent_connection_is_resolved_on_a_new_one(driver: Driver) {
     let Some(pipeline) = driver.pipeline(1) else { return };
-    let (proxy, url) = pipeline.db.proxy();
+    let (proxy, mut url) = pipeline.db.proxy();
+    // MySQL offers TLS by default, which would hide the commit from the proxy.
+    if driver.dialect == Dialect::Mysql {
+        url.push_str("?ssl-mode=disabled");
+    }
+
     let worker = driver.start(&pipeline, &[("DATABASE_URL", &url)]);
     worker.close_gate("inserted");
     pipeline.submit(0, &Script::at(Handler).gate("inserted"));

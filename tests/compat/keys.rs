@@ -1,62 +1,117 @@
-//! A rollback from a service with parallel keys to a release that does not know its markers.
+//! The markers of parallel keys in PostgreSQL: those that a release has left, and those that a program cannot read.
 
 use std::thread;
 
 use tenure::postgres::Tx;
-use tenure::{Message, Service, Settings, Topic};
+use tenure::{Message, Service, Settings};
 use tenure_harness::cluster::block_on;
-use tenure_harness::process::Process;
-use tenure_harness::wait::{TIMEOUT, eventually};
+use tenure_harness::servers::Kafka;
+use tenure_harness::wait::eventually;
 use tokio::sync::oneshot;
 
 use crate::deployment::{Deployment, broker, shut_down};
+use crate::local::adopt_topic_id;
 use crate::nodes::Nodes;
-use crate::release::{CURRENT, LAST};
+use crate::release::{CURRENT, LAST, Release, WITH_PARALLEL_KEYS};
+use crate::shop::orders;
 use crate::sinks::Store;
+
+const ORDERS: [&str; 6] = ["1", "2", "3", "4", "5", "6"];
+/// Blocks two of the orders, so that two ranges finish beyond the offset.
+const BLOCKING_TABLE: &str =
+    "CREATE TABLE bills (cents bigint CONSTRAINT down CHECK (cents NOT IN (2, 5)));";
+const UNBLOCK: &str = "ALTER TABLE bills DROP CONSTRAINT down;";
 
 const BILLS: &str = "SELECT string_agg(cents::text, ' ' ORDER BY cents) FROM bills";
 const MARKERS: &str = "SELECT count(*) FROM tenure_fence_done";
-const FENCE: &str = "SELECT epoch, next_offset FROM tenure_fence";
+const OFFSET: &str = "SELECT next_offset FROM tenure_fence";
+
+/// Registers as a `Consumer` does, and returns the SQLSTATE.
+const REGISTER: &str = "
+    CREATE OR REPLACE FUNCTION register() RETURNS text LANGUAGE plpgsql AS $$ BEGIN
+        PERFORM tenure_fence_register(resource, epoch + 1, 'consumer') FROM tenure_fence;
+        RETURN '00000';
+    EXCEPTION WHEN OTHERS THEN RETURN SQLSTATE; END $$;
+    SELECT register()";
 
 #[test]
-fn release_without_markers_is_refused_until_a_service_without_the_option_has_removed_them() {
-    let Some(()) = LAST.require_source() else { return };
-    let (Some(kafka), Some(store)) = (broker(1), Store::empty("postgres")) else { return };
-    store.load("CREATE TABLE bills (cents bigint CONSTRAINT down CHECK (cents <> 2));");
-    let shop =
-        Deployment { nodes: Nodes::start(CURRENT, 1, ""), store, kafka: &kafka, lease_ttl: "15s" };
+fn recorded_markers_are_skipped_with_and_without_parallel_keys() {
+    let Some(kafka) = broker_with_orders() else { return };
 
-    kafka.produce("orders", 0, &["1", "2", "3", "4"]);
-    run_current(&shop, Topic::json("orders").parallel_keys(4), BILLS, "1 3 4");
-    shop.store.load("ALTER TABLE bills DROP CONSTRAINT down;");
-    let fence = shop.store.column(FENCE);
+    for &release in WITH_PARALLEL_KEYS {
+        for has_parallel_keys in [true, false] {
+            let dump = release.recorded("keys/postgres.sql", || record(release, &kafka));
+            let Some(shop) = deployment(CURRENT, &kafka) else { return };
+            shop.store.load(&dump);
+            assert_eq!(shop.store.column(MARKERS), ["2"], "{release:?}");
+            shop.store.load(UNBLOCK);
+            adopt_topic_id(&shop.store, &kafka);
 
-    // The refusal must outlast the SQL that this release installs at its start.
-    let refused = released(&shop);
-    refused.wait_for_line(|line| line.contains("TN005"), TIMEOUT).unwrap();
-    shut_down(refused);
-    assert_eq!(shop.store.column(FENCE), fence);
-    assert_eq!(shop.store.column(BILLS), ["1 3 4"]);
+            run_current(&shop, has_parallel_keys, OFFSET, "6");
 
-    run_current(&shop, Topic::json("orders"), MARKERS, "0");
-
-    kafka.produce("orders", 0, &["5"]);
-    let admitted = released(&shop);
-    shop.reaches("SELECT next_offset FROM tenure_fence", "5", &admitted);
-    assert_eq!(shop.store.column(BILLS), ["1 2 3 4 5"]);
-    shut_down(admitted);
-
-    // The option works again after the rollback.
-    kafka.produce("orders", 0, &["6"]);
-    run_current(&shop, Topic::json("orders").parallel_keys(4), BILLS, "1 2 3 4 5 6");
+            assert_eq!(shop.store.column(BILLS), [ORDERS.join(" ")], "{release:?}");
+            assert_eq!(shop.store.column(MARKERS), ["0"], "{release:?}");
+        }
+    }
 }
 
-fn released(shop: &Deployment<'_>) -> Process {
-    shop.spawn("old", LAST.program("shop").args(["run", "postgres", &shop.store.url()]))
+#[test]
+fn program_without_markers_is_refused_until_a_service_without_the_option_has_removed_them() {
+    let Some(kafka) = broker_with_orders() else { return };
+    let Some(shop) = deployment(CURRENT, &kafka) else { return };
+    shop.store.load(BLOCKING_TABLE);
+
+    run_current(&shop, true, BILLS, "1 3 4 6");
+    assert_eq!(shop.store.column(REGISTER), ["TN005"]);
+
+    shop.store.load(UNBLOCK);
+    run_current(&shop, false, OFFSET, "6");
+    assert_eq!(shop.store.column(REGISTER), ["00000"]);
+    assert_eq!(shop.store.column(BILLS), [ORDERS.join(" ")]);
+}
+
+#[test]
+fn last_release_skips_the_markers_of_this_one_after_a_rollback() {
+    let Some(()) = LAST.require_source() else { return };
+    let Some(kafka) = broker_with_orders() else { return };
+    let Some(shop) = deployment(CURRENT, &kafka) else { return };
+    shop.store.load(BLOCKING_TABLE);
+    run_current(&shop, true, BILLS, "1 3 4 6");
+    shop.store.load(UNBLOCK);
+
+    run_released(&shop, LAST, OFFSET, "6");
+
+    assert_eq!(shop.store.column(BILLS), [ORDERS.join(" ")]);
+}
+
+fn record(release: Release, kafka: &Kafka) -> String {
+    let shop = deployment(release, kafka).unwrap();
+    shop.store.load(BLOCKING_TABLE);
+
+    run_released(&shop, release, BILLS, "1 3 4 6");
+    shop.store.dump()
+}
+
+fn broker_with_orders() -> Option<Kafka> {
+    broker(1).inspect(|kafka| kafka.produce("orders", 0, &ORDERS))
+}
+
+fn deployment(release: Release, kafka: &Kafka) -> Option<Deployment<'_>> {
+    let store = Store::empty("postgres")?;
+    Some(Deployment { nodes: Nodes::start(release, 1, ""), store, kafka, lease_ttl: "15s" })
+}
+
+/// Runs a release's service with parallel keys until `query` returns `expected`.
+fn run_released(shop: &Deployment<'_>, release: Release, query: &str, expected: &str) {
+    let arguments = ["run-keys", "postgres", &shop.store.url()];
+    let service = shop.spawn("released", release.program("shop").args(arguments));
+
+    shop.reaches(query, expected, &service);
+    shut_down(service);
 }
 
 /// Runs a service in this process until `query` returns `expected`.
-fn run_current(shop: &Deployment<'_>, topic: Topic<i64>, query: &str, expected: &str) {
+fn run_current(shop: &Deployment<'_>, has_parallel_keys: bool, query: &str, expected: &str) {
     async fn bill(cents: Message<i64>, tx: &mut Tx) -> tenure::Result<()> {
         tx.execute("INSERT INTO bills VALUES ($1)", &[&*cents]).await?;
         Ok(())
@@ -65,8 +120,9 @@ fn run_current(shop: &Deployment<'_>, topic: Topic<i64>, query: &str, expected: 
     let variables = shop.variables("current");
     let lookup = |name: &str| Some(variables.iter().find(|(key, _)| *key == name)?.1.clone());
     let service = Service::new(Settings::from_variables("shop", lookup).unwrap());
+    let service = service.on(orders(has_parallel_keys), bill);
     let (stop, stopped) = oneshot::channel::<()>();
-    let running = service.on(topic, bill).run_until(async { drop(stopped.await) });
+    let running = service.run_until(async { drop(stopped.await) });
     let service = thread::spawn(move || block_on(running));
 
     eventually(|| shop.store.column(query), |found| found == &[expected] || service.is_finished());

@@ -1,12 +1,14 @@
 //! A dead letter in a topic has the key, the value and the headers that a release gave it.
 
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
-use rdkafka::message::{BorrowedMessage, Headers as _};
+use rdkafka::message::{BorrowedMessage, Header, Headers as _, OwnedHeaders};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 use serde::{Deserialize, Serialize};
 use tenure::{NoTx, Service, Settings};
 use tenure_harness::process::Process;
 use tenure_harness::servers::Kafka;
+use tenure_harness::servers::kafka::send_with_key;
 use tenure_harness::wait::TIMEOUT;
 use tokio::runtime::Runtime;
 
@@ -19,7 +21,7 @@ use crate::shop;
 const LETTER_COUNT: usize = 4;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-struct Letter {
+pub(crate) struct Letter {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     headers: Vec<(String, Option<Vec<u8>>)>,
@@ -56,23 +58,24 @@ fn write_letters(release: Release, kafka: &Kafka) -> Vec<Letter> {
     if release != CURRENT {
         let _service =
             Process::spawn("shop", release.program("shop").arg("notify").envs(variables));
-        return read_letters(kafka, &topic);
+        return read_letters(kafka, &topic, LETTER_COUNT);
     }
 
     let lookup = |name: &str| Some(variables.iter().find(|(key, _)| *key == name)?.1.clone());
     let service = Service::<NoTx>::new(Settings::from_variables("shop", lookup).unwrap());
     let runtime = Runtime::new().unwrap();
     runtime.spawn(service.on("orders", shop::notify).run_until(std::future::pending::<()>()));
-    read_letters(kafka, &topic)
+    read_letters(kafka, &topic, LETTER_COUNT)
 }
 
-fn read_letters(kafka: &Kafka, topic: &str) -> Vec<Letter> {
+/// The first `count` records of the topic.
+pub(crate) fn read_letters(kafka: &Kafka, topic: &str, count: usize) -> Vec<Letter> {
     let reader: BaseConsumer = kafka.client_config().set("group.id", "reader").create().unwrap();
     let mut partitions = TopicPartitionList::new();
     partitions.add_partition_offset(topic, 0, Offset::Beginning).unwrap();
     reader.assign(&partitions).unwrap();
 
-    (0..LETTER_COUNT).map(|_| Letter::of(&reader.poll(TIMEOUT).unwrap().unwrap())).collect()
+    (0..count).map(|_| Letter::of(&reader.poll(TIMEOUT).unwrap().unwrap())).collect()
 }
 
 impl Letter {
@@ -83,6 +86,19 @@ impl Letter {
             value: message.payload().map(Vec::from),
             headers: headers.map(|each| (each.key.to_owned(), each.value.map(Vec::from))).collect(),
         }
+    }
+
+    pub(crate) fn produce(&self, producer: &BaseProducer, topic: &str) {
+        let mut headers = OwnedHeaders::new();
+        for (key, value) in &self.headers {
+            headers = headers.insert(Header { key, value: value.as_ref() });
+        }
+
+        let mut record = BaseRecord::<[u8], [u8]>::to(topic).headers(headers);
+        record.key = self.key.as_deref();
+        record.payload = self.value.as_deref();
+        send_with_key(producer, record);
+        producer.flush(TIMEOUT).unwrap();
     }
 
     /// Removes what differs between two runs: the topic's ID, the digits of the time, and the wording of the reason.

@@ -70,7 +70,7 @@ fn finishes_with(service: Process, store: &Store, amounts: &[&str]) {
 }
 
 /// Each broker gives the topic another ID, to which the recorded offset would not apply.
-fn adopt_topic_id(store: &Store, kafka: &Kafka) {
+pub(crate) fn adopt_topic_id(store: &Store, kafka: &Kafka) {
     let resources = store.column("SELECT resource FROM tenure_fence WHERE resource LIKE 'shop/%'");
     let recorded = resources[0].split('/').nth(1).unwrap();
 

@@ -10,6 +10,7 @@ mod chart;
 mod dead_letters;
 mod deployment;
 mod feed;
+mod finished;
 mod flags;
 mod forwarding;
 mod identity;

@@ -23,6 +23,7 @@ use tenure::{
     Result as _, RetryReport as _, Service as _, Settings as _, Topic as _, Transaction as _,
     kafka as _, reject as _, sdk as _,
 };
+use tenure::{adapter::DeadpoolTransaction as _, pause as _, prelude::pause as _};
 use tenure_coordinator::{
     Node as _, NodeSettings as _, NodeSettingsError as _, StartError as _, codec as _, raft as _,
     recovery as _, replica as _, settings as _,
@@ -172,7 +173,9 @@ use tenure_sink_postgres::sql::{
     BEGIN as _, FENCED as _, Fence as _, MIGRATE as _, OFFSET as _, VERSION as _,
     current_epoch as _, guard as _, next_step as _,
 };
-use tenure_sink_postgres::sql::{END_SESSION as _, identifier as _, schema as _};
+use tenure_sink_postgres::sql::{
+    END_SESSION as _, identifier as _, parallel_keys as _, schema as _,
+};
 use tenure_sink_postgres::tables::RETRIED as _;
 use tenure_sink_postgres::tables::{DEAD_LETTERS as _, DEFERRED as _, OUTBOX as _};
 use tenure_sink_postgres::{

@@ -1,6 +1,6 @@
 //! The PostgreSQL tables of every release open whole without a superuser.
 //!
-//! A role that owns them upgrades them. Any other role is refused until an administrator has run the printed command.
+//! A role that owns them upgrades them. If they are too old, any other role is refused until an administrator has run the printed command.
 
 use std::fmt::{Debug, Display};
 use std::{fs, thread};
@@ -15,7 +15,9 @@ use crate::deployment::{Deployment, broker};
 use crate::forwarding::recording::{Recording, unsent};
 use crate::forwarding::{invoice, invoices};
 use crate::nodes::Nodes;
-use crate::release::{CURRENT, LAST, RELEASES, Release, WITH_OUTBOX, WITH_SERVICE, succeed};
+use crate::release::{
+    CURRENT, RELEASES, Release, WITH_OUTBOX, WITH_SERVICE, WITH_USABLE_TABLES, succeed,
+};
 use crate::service;
 use crate::sinks::Store;
 
@@ -143,7 +145,7 @@ fn open<T: Debug, E: Display>(
     role: Role,
     start: impl Fn() -> Result<T, E>,
 ) -> T {
-    if role == Role::Granted && release != LAST {
+    if role == Role::Granted && !WITH_USABLE_TABLES.contains(&release) {
         let error = format!("{:#}", start().expect_err(release.0));
         let command = error.split('`').rfind(|part| part.starts_with("tenure sink sql "));
         let arguments = command.unwrap_or_else(|| panic!("{error}")).split(' ').skip(1);

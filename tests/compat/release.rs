@@ -27,13 +27,15 @@ pub(crate) const SIXTH: Release = Release("0ab0012");
 pub(crate) const SEVENTH: Release = Release("82da9ea");
 /// The release at feature level 7, and the first with fence SQL 6 and dead letters in a topic.
 pub(crate) const EIGHTH: Release = Release("e78e783");
+/// The release at feature level 8, and the first with fence SQL 7, parallel keys and closed letters in a topic.
+pub(crate) const NINTH: Release = Release("93e1df0");
 /// `tests/compat/build-release list` reads the same list from the lines above.
-pub(crate) const RELEASES: [Release; 8] =
-    [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH];
-/// The release whose programs keep working, and run beside current ones. `tests/run` builds them in advance.
+pub(crate) const RELEASES: [Release; 9] =
+    [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH];
+/// The release whose programs keep working, and run beside current ones.
 pub(crate) const LAST: Release = RELEASES[RELEASES.len() - 1];
 /// The feature level of [`LAST`].
-pub(crate) const LAST_LEVEL: u32 = 7;
+pub(crate) const LAST_LEVEL: u32 = 8;
 /// The releases whose data directories open without a migration, and which have backups.
 pub(crate) const WITH_CBOR: &[Release] = RELEASES.split_at(1).1;
 /// The releases that have `Service`, with its table of dead letters.
@@ -50,6 +52,10 @@ pub(crate) const WITH_KEPT_SKIPS: &[Release] = RELEASES.split_at(6).1;
 pub(crate) const WITH_SCHEMA_DIGESTS: &[Release] = RELEASES.split_at(6).1;
 /// The releases that keep dead letters in a topic.
 pub(crate) const WITH_LETTER_TOPIC: &[Release] = RELEASES.split_at(7).1;
+/// The releases whose tables a service uses without an upgrade.
+pub(crate) const WITH_USABLE_TABLES: &[Release] = RELEASES.split_at(7).1;
+/// The releases that store markers, finished ranges, and a position in the topic of dead letters.
+pub(crate) const WITH_PARALLEL_KEYS: &[Release] = RELEASES.split_at(8).1;
 /// The working tree.
 pub(crate) const CURRENT: Release = Release("current");
 

@@ -8,11 +8,15 @@ mod api;
 
 use std::cell::RefCell;
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use tenure::mysql::sqlx;
 use tenure::prelude::*;
 use tenure::sdk::sink::BoxError;
 use tenure::{DeadLetter, NoTx, RetryReport, Transaction, mysql, postgres, postgres_sqlx, sqlite};
+
+/// [`notify`] pauses at this amount and at larger ones.
+const BLOCKED_CENTS_MIN: i64 = 100;
 
 /// Runs one command and returns its output.
 pub(crate) fn run(arguments: &[String]) -> Result<String, BoxError> {
@@ -21,7 +25,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<String, BoxError> {
 
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["variables"] => Ok(variables()?),
-        ["notify"] => Ok(runtime.block_on(Box::pin(notify_without_a_database()))?),
+        ["notify"] => Ok(runtime.block_on(Box::pin(notify_without_a_database(orders(false))))?),
+        ["notify-keys"] => Ok(runtime.block_on(Box::pin(notify_without_a_database(orders(true))))?),
         [command, driver, url] => Ok(runtime.block_on(Box::pin(dispatch(command, driver, url)))?),
         _ => Err(format!("unknown command: {arguments:?}").into()),
     }
@@ -37,21 +42,30 @@ fn variables() -> Result<String> {
     Ok(names.into_inner())
 }
 
-async fn notify_without_a_database() -> Result<String> {
-    Service::from_env("shop")?.on("orders", notify).run().await?;
+pub(crate) fn orders(has_parallel_keys: bool) -> Topic<i64> {
+    let orders = Topic::json("orders");
+    if has_parallel_keys { orders.parallel_keys(4) } else { orders }
+}
+
+async fn notify_without_a_database(orders: Topic<i64>) -> Result<String> {
+    Service::from_env("shop")?.on(orders, notify).run().await?;
     Ok(String::new())
 }
 
 pub(crate) async fn notify(cents: Message<i64>, _: &mut NoTx) -> Result<()> {
+    if *cents >= BLOCKED_CENTS_MIN {
+        return Err(pause(Duration::from_secs(3600)));
+    }
     amount(&cents, false).map(drop)
 }
 
 async fn dispatch(command: &str, driver: &str, url: &str) -> Result<String> {
     macro_rules! perform {
         ($handler:ident) => {{
-            let service = service(url, command == "retry")?.on("orders", $handler);
+            let service =
+                service(url, command == "retry")?.on(orders(command == "run-keys"), $handler);
             match command {
-                "run" => service.run().await.map(|()| String::new()),
+                "run" | "run-keys" => service.run().await.map(|()| String::new()),
                 "list" => list(&service.dead_letters().await?.list(100).await?),
                 "retry" => Ok(summary(&service.dead_letters().await?.retry_all().await?)),
                 _ => Err(tenure::Error::msg(format!("unknown command: {command}"))),

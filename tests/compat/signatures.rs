@@ -57,6 +57,8 @@ fn report(reporter: &Reporter) {
     reporter.lost_callbacks(1_u64);
     reporter.set_pool_exhausted(true);
     reporter.set_database_silent(true);
+    reporter.set_waiting_for_turn(&[]);
+    reporter.set_turn_limits_rate(Some(true));
 }
 
 fn embedded(topic: &String) -> Result<(Service<Tx>, String, [bool; 3])> {
@@ -82,6 +84,23 @@ fn drain_time(builder: ConsumerBuilder<CoordinatorOffsets>) -> ConsumerBuilder<C
 
 fn switches(all: Settings) -> [bool; 2] {
     [all.report_records, all.second_opinion]
+}
+
+fn parallel_keys(all: Settings) -> (Topic<i64>, Topic<i64, ()>, bool) {
+    let charged = Topic::json("charged").before(1, async |_: Message<i64>| Ok(()));
+    (
+        Topic::json("orders").parallel_keys(8_usize),
+        charged.parallel_keys(8),
+        all.parallel_partitions,
+    )
+}
+
+fn paused() -> Result<()> {
+    Err(pause(Duration::ZERO).context("a reason"))
+}
+
+fn record_size(message: &Message) -> usize {
+    message.record().size_bytes()
 }
 
 fn sqlite_settings(sink: &tenure_sink_sqlite::SqliteSink) -> &tenure_sink_sqlite::SqliteSettings {

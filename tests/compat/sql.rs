@@ -2,6 +2,7 @@
 
 use tenure_sink_postgres::{sql, tables};
 
+use crate::baseline;
 use crate::release::{LAST, Release, WITH_NAMED_OUTBOX};
 use crate::sinks::Store;
 
@@ -45,7 +46,9 @@ fn released_tables_and_functions_exist() {
         assert!(missing.iter().any(|line| line.starts_with(released)), "{missing:?}");
     }
     missing.retain(|line| !current.contains(line));
-    assert_eq!(missing, [""; 0]);
+
+    let names = missing.iter().map(|line| line.split(' ').next().unwrap());
+    baseline::assert_intended("sql", &Vec::from_iter(names));
 }
 
 #[test]

@@ -9,7 +9,7 @@ import urllib.request
 
 from namespace import ROOT, TIMEOUT_SECONDS, Namespace, eventually
 
-LAST_RELEASE = "e78e783"
+LAST_RELEASE = "93e1df0"
 
 
 def setting(name):

@@ -50,8 +50,7 @@ async fn reading_continues_when_the_brokers_start_to_report_topic_ids() {
     let Some(kafka) = require(Kafka::shared()) else { return };
     let topic = TopicName::new(&kafka.new_topic("upgraded", 1)).unwrap();
     let proxy = KafkaProxy::start(kafka);
-    // In the ApiVersions response: Metadata up to version 9 instead of 13.
-    proxy.replace(&[0, 3, 0, 0, 0, 13, 0, 0, 8], &[0, 3, 0, 0, 0, 9, 0, 0, 8]);
+    proxy.hide_topic_ids();
     let (source, partition, mut stream) = open(&proxy.bootstrap(), topic.as_str()).await;
     assert_eq!(partition.topic_id, TopicId::of_name(&topic));
 

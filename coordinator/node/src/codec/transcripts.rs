@@ -39,7 +39,7 @@ use super::tests::{busy_commands, bytes_of, commands, hex};
 use super::{decode_batch, digest_of, encode_batch};
 
 /// The transcripts up to this level must exist, and are never written again.
-const RELEASED: FeatureLevel = FeatureLevel(7);
+const RELEASED: FeatureLevel = FeatureLevel(8);
 
 fn folder(level: FeatureLevel) -> PathBuf {
     // From the folder that tests run in: one that was compiled in may be another checkout's, which shares the target folder.

@@ -73,6 +73,12 @@ impl KafkaProxy {
         self.0.lock().replacements.push((from.to_vec(), to.to_vec()));
     }
 
+    /// Makes the broker look like one that reports no topic IDs to new connections.
+    pub fn hide_topic_ids(&self) {
+        // In the ApiVersions response: Metadata up to version 9 instead of 13.
+        self.replace(&[0, 3, 0, 0, 0, 13, 0, 0, 8], &[0, 3, 0, 0, 0, 9, 0, 0, 8]);
+    }
+
     /// Removes all replacements and closes all connections.
     pub fn reset(&self) {
         let mut state = self.0.lock();

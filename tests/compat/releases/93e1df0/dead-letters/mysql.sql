@@ -1,0 +1,77 @@
+CREATE TABLE `bills` (
+  `cents` bigint(20) DEFAULT NULL
+) ENGINE=InnoDB DEFAULT CHARSET=latin1 COLLATE=latin1_swedish_ci;
+INSERT INTO `bills` VALUES
+(1),
+(6);
+CREATE TABLE `tenure_dead_letter` (
+  `group_name` varbinary(255) NOT NULL,
+  `id` varbinary(255) NOT NULL,
+  `topic` varbinary(255) NOT NULL,
+  `partition_index` bigint(20) NOT NULL,
+  `record_offset` bigint(20) NOT NULL,
+  `timestamp_ms` bigint(20) DEFAULT NULL,
+  `record_key` longblob DEFAULT NULL,
+  `record_value` longblob DEFAULT NULL,
+  `headers` longtext NOT NULL,
+  `reason` longtext NOT NULL,
+  `rejected_at` datetime NOT NULL DEFAULT current_timestamp(),
+  PRIMARY KEY (`group_name`,`id`)
+) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci;
+INSERT INTO `tenure_dead_letter` VALUES
+(0x73686F70,0x576D325A3755337952437930695269487070784168512F302F31,0x6F7264657273,0,1,1799564689118,0x275C00FF,0x2D32,'[[\"it\'s €\",\"2d32\"]]','it\'s a refund in €','2027-01-10 07:04:52'),
+(0x73686F70,0x576D325A3755337952437930695269487070784168512F302F32,0x6F7264657273,0,2,1799564689118,0x275C00FF,0x275C00FF,'[[\"it\'s €\",\"275c00ff\"]]','cannot decode JSON: expected value at line 1 column 1','2027-01-10 07:04:52'),
+(0x73686F70,0x576D325A3755337952437930695269487070784168512F302F33,0x6F7264657273,0,3,1799564689118,NULL,NULL,'[[\"it\'s €\",null]]','the record is a tombstone: accept it with Message<Option<T>>','2027-01-10 07:04:52'),
+(0x73686F70,0x576D325A3755337952437930695269487070784168512F302F34,0x6F7264657273,0,4,1799564689118,0x275C00FF,0x2D35,'[[\"it\'s €\",\"2d35\"]]','it\'s a refund in €','2027-01-10 07:04:52');
+CREATE TABLE `tenure_deferred` (
+  `group_name` varbinary(255) NOT NULL,
+  `id` varbinary(255) NOT NULL,
+  `topic` varbinary(255) NOT NULL,
+  `partition_index` bigint(20) NOT NULL,
+  `record_offset` bigint(20) NOT NULL,
+  `timestamp_ms` bigint(20) DEFAULT NULL,
+  `record_key` longblob DEFAULT NULL,
+  `record_value` longblob DEFAULT NULL,
+  `headers` longtext NOT NULL,
+  `reason` longtext NOT NULL,
+  `attempts` bigint(20) NOT NULL,
+  `has_failed` tinyint(1) NOT NULL,
+  `due_ms` bigint(20) NOT NULL,
+  PRIMARY KEY (`group_name`,`id`),
+  KEY `tenure_deferred_due` (`group_name`,`topic`,`partition_index`,`due_ms`,`record_offset`)
+) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci;
+CREATE TABLE `tenure_fence` (
+  `resource` varbinary(1024) NOT NULL,
+  `epoch` bigint(20) NOT NULL CHECK (`epoch` > 0),
+  `holder` varbinary(255) NOT NULL,
+  `next_offset` bigint(20) DEFAULT NULL CHECK (`next_offset` >= 0),
+  `sequence` bigint(20) NOT NULL DEFAULT 0,
+  `displaced` bigint(20) DEFAULT NULL,
+  PRIMARY KEY (`resource`)
+) ENGINE=InnoDB DEFAULT CHARSET=latin1 COLLATE=latin1_swedish_ci;
+INSERT INTO `tenure_fence` VALUES
+(0x73686F702F576D325A3755337952437930695269487070784168512F30,3685508488878080,0x6D2D37383964333563353535663966306366,6,5,NULL);
+CREATE TABLE `tenure_fence_leader_epoch` (
+  `resource` varbinary(1024) NOT NULL,
+  `next_offset` bigint(20) NOT NULL,
+  `leader_epoch` int(11) DEFAULT NULL,
+  PRIMARY KEY (`resource`)
+) ENGINE=InnoDB DEFAULT CHARSET=latin1 COLLATE=latin1_swedish_ci;
+INSERT INTO `tenure_fence_leader_epoch` VALUES
+(0x73686F702F576D325A3755337952437930695269487070784168512F30,6,0);
+CREATE TABLE `tenure_retried` (
+  `group_name` varbinary(255) NOT NULL,
+  `topic_id` varbinary(255) NOT NULL,
+  `partition_index` bigint(20) NOT NULL,
+  `epoch` bigint(20) NOT NULL,
+  `first_offset` bigint(20) NOT NULL,
+  `last_offset` bigint(20) NOT NULL,
+  `record_count` bigint(20) NOT NULL,
+  PRIMARY KEY (`group_name`,`topic_id`,`partition_index`,`epoch`)
+) ENGINE=InnoDB DEFAULT CHARSET=latin1 COLLATE=latin1_swedish_ci;
+CREATE TABLE `tenure_schema` (
+  `digest` varchar(32) NOT NULL,
+  PRIMARY KEY (`digest`)
+) ENGINE=InnoDB DEFAULT CHARSET=latin1 COLLATE=latin1_swedish_ci;
+INSERT INTO `tenure_schema` VALUES
+('3cf8984a4c6fdb0f9bbdea085daf923a');

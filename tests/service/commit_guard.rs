@@ -224,7 +224,7 @@ fn guard_holds_after_an_upgrade_during_a_call() {
     fixture.check(WITH_THE_TRIGGER);
 
     // Neither a call without the guard nor a tool that copies rows fires the trigger.
-    fixture.db.sql("SELECT tenure_fence_next('case', 1, 1, 5, 1000, 1000, true, true, 0)");
+    fixture.db.sql("SELECT tenure_fence_write('case', 1, 5)");
     fixture.db.sql("UPDATE tenure_fence SET resource = resource, sequence = sequence + 1");
 }
 

@@ -45,7 +45,8 @@ fn buffer_count(db: &Database, resource: &str, writes: &str) -> u32 {
 #[test]
 fn old_snapshot_at_most_doubles_the_buffers_of_each_kind_of_write() {
     for writes in [
-        "tenure_fence_next('@', 1, n, n, 1000, 60000, true, true, 0)",
+        "tenure_fence_start('@', 1, n, n, '1000', '60000', true, true), tenure_fence_set_leader('@', -1, 0); \
+         SET CONSTRAINTS ALL IMMEDIATE; EXECUTE 'CLOSE tenure_transaction'",
         "tenure_fence_begin_many('{@}', '{1}', ARRAY[n], ARRAY[n], '{0}')",
         "tenure_fence_begin('@', 1), tenure_fence_end(n), tenure_fence_set_leader('@', n, 0)",
     ] {
@@ -72,7 +73,7 @@ fn leader_epoch_is_stored_when_it_changes_and_a_registration_completes_the_pair(
         SELECT next_offset, leader_epoch FROM tenure_fence_leader_epoch";
     let write = |sequence: u32, leader_epoch: u32| {
         db.sql(&format!(
-            "SELECT tenure_fence_next('a', 1, {sequence}, {sequence} + 10, 1000, 60000, true, true, {leader_epoch})"
+            "SELECT tenure_fence_write('a', 1, {sequence} + 10), tenure_fence_set_leader('a', -1, {leader_epoch})"
         ));
         db.sql("SELECT xmin FROM tenure_fence_leader_epoch")
     };

@@ -76,9 +76,7 @@ use crate::offsets::CoordinatorOffsets;
 pub use crate::partition::End;
 use crate::report::Reporter;
 use crate::rollout::Rollout;
-use crate::session::{
-    CoordinatorClient, EndCause, Extensions, Session, SessionConfig, SessionEvent,
-};
+use crate::session::{EndCause, Extensions, Session, SessionConfig, SessionEvent};
 use crate::sink::{BoxError, FencedSink};
 use crate::source::RecordSource;
 
@@ -300,17 +298,13 @@ impl Member {
             let subscription = self.subscription();
             let mut stop = self.stop.subscribe();
             let interval = self.parts.settings.topics_interval;
-            let client = CoordinatorClient::identified(
-                self.session.coordinators.clone(),
-                self.session.credentials.clone(),
-            );
             tokio::select! {
                 biased;
-                // Before there is a topic to read, there is no group to leave.
+                // Before the first listing, there is no group to leave.
                 Ok(_) = stop.wait_for(Option::is_some) => {
                     return Ok(Stopped { clean: true, handlers_aborted: 0 });
                 }
-                () = topics::first(&subscription, &*self.parts.source, &client, interval), if subscription.has_patterns() => {}
+                () = topics::first(&subscription, &*self.parts.source, interval), if subscription.has_patterns() => {}
                 () = std::future::ready(()), if !subscription.has_patterns() => {}
             }
             self.session.topics = subscription.names();

@@ -53,11 +53,6 @@ pub(crate) trait Coordinator: Send + Sync + 'static {
         self.session().is_some_and(|session| session.announce_stop())
     }
 
-    /// Whether the coordinator accepts deleted topics and an empty subscription.
-    fn may_drop_topics(&self) -> bool {
-        self.session().is_some_and(|session| session.may_drop_topics())
-    }
-
     /// Whether the cluster was restored since this process first joined it.
     fn was_restored(&self) -> bool {
         self.session().is_some_and(|session| session.was_restored())

@@ -15,7 +15,6 @@ use tenure_model::{Epoch, NextOffset};
 use crate::command::GrantRef;
 use crate::event::Event;
 use crate::history::Grant;
-use crate::level::Rule;
 use crate::reset::ResetStage;
 use crate::state::{PartitionState, State};
 
@@ -56,12 +55,6 @@ pub(crate) fn lists_finished_records(metadata: &[u8]) -> bool {
 }
 
 impl State {
-    /// Whether a command may contain a [`Finished`].
-    #[must_use]
-    pub fn stores_finished_records(&self) -> bool {
-        self.follows(Rule::FinishedRecords)
-    }
-
     /// The event that stores the last heartbeat of a lost owner.
     pub(crate) fn observe_finished(&self, grant: &GrantRef, finished: Finished) -> Option<Event> {
         let GrantRef { group, partition, epoch } = grant.clone();

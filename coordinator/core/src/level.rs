@@ -24,7 +24,7 @@ use crate::state::State;
 pub const NEWEST: FeatureLevel = FeatureLevel(if cfg!(feature = "next-level") { 9 } else { 8 });
 
 /// The lowest level at which this build serves requests. Below it, a node only replays its log and raises the level.
-pub const OLDEST_SERVED: FeatureLevel = FeatureLevel(7);
+pub const OLDEST_SERVED: FeatureLevel = FeatureLevel(8);
 
 /// A rule that is not what it was at the first level.
 #[derive(Clone, Copy, Debug)]
@@ -177,12 +177,6 @@ impl State {
             return true;
         }
         self.level >= rule.since()
-    }
-
-    /// Whether [`crate::opinion::Trial::is_rejection`] may be set.
-    #[must_use]
-    pub fn tries_rejections(&self) -> bool {
-        self.follows(Rule::RejectionTrials)
     }
 
     /// Rejects a command that the current level lacks.

@@ -116,7 +116,7 @@ pub struct Verdict {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Symptom {
     Hang,
-    /// It has rejected or deferred `count` of `record_count` records. Only a leader of 0.1.7 finds this.
+    /// It has rejected or deferred `count` of `record_count` records. Only data of 0.1.7 contains this.
     Setbacks {
         count: u64,
         record_count: u64,
@@ -133,7 +133,7 @@ pub enum Finding {
     Cleared,
     /// The member is no longer new. This and the following are from feature level 7.
     Settled,
-    /// The member's release is a fix. Only a leader of 0.1.7 finds this.
+    /// The member's release is a fix. Only data of 0.1.7 contains this.
     Accepted,
     /// The running moves stop waiting for the member's calls.
     Hung,

@@ -14,7 +14,7 @@ use crate::raft::NodeId;
 
 /// What an operator does about a node that holds the level below [`OLDEST_SERVED`].
 pub(crate) const REMEDY: &str =
-    "upgrade or stop every node that is older than 0.1.7, and keep a majority running";
+    "upgrade or stop every node that is older than 0.1.8, and keep a majority running";
 
 /// Whether a Raft leader may serve requests on `state`.
 pub(crate) fn is_served(state: &State) -> bool {
@@ -71,31 +71,31 @@ mod tests {
 
     #[test]
     fn served_level_rises_only_when_every_node_supports_the_next() {
-        assert_eq!(next(7, [8, 8, 8, 8]), Some(8));
-        assert_eq!(next(7, [9, 8, 9, 9]), Some(8));
-        for levels in [[8, 8, 7, 8], [8, 8, 0, 8], [8, 8, 8, 7], [8, 8, 8, 0], [7, 7, 7, 7]] {
-            assert_eq!(next(7, levels), None, "{levels:?}");
+        assert_eq!(next(8, [9, 9, 9, 9]), Some(9));
+        assert_eq!(next(8, [10, 9, 10, 10]), Some(9));
+        for levels in [[9, 9, 8, 9], [9, 9, 0, 9], [9, 9, 9, 8], [9, 9, 9, 0], [8, 8, 8, 8]] {
+            assert_eq!(next(8, levels), None, "{levels:?}");
         }
     }
 
     #[test]
     fn unserved_level_rises_without_a_silent_minority() {
-        assert_eq!(next(1, [8, 8, 8, 8]), Some(8));
-        assert_eq!(next(6, [8, 8, 0, 0]), Some(8));
-        assert_eq!(next(6, [8, 7, 0, 8]), Some(7));
-        assert_eq!(next(6, [8, 0, 0, 8]), None);
+        assert_eq!(next(1, [9, 9, 9, 9]), Some(9));
+        assert_eq!(next(7, [9, 9, 0, 0]), Some(9));
+        assert_eq!(next(7, [9, 8, 0, 9]), Some(8));
+        assert_eq!(next(7, [9, 0, 0, 9]), None);
     }
 
     #[test]
     fn running_node_of_an_earlier_release_can_always_lead_again() {
-        assert_eq!(next(6, [8, 8, 6, 8]), None);
-        assert_eq!(next(6, [8, 8, 8, 6]), None);
-        assert_eq!(next(4, [8, 8, 6, 8]), None);
+        assert_eq!(next(7, [9, 9, 7, 9]), None);
+        assert_eq!(next(7, [9, 9, 9, 7]), None);
+        assert_eq!(next(4, [9, 9, 7, 9]), None);
     }
 
     #[test]
     fn deferral_is_retryable_and_names_the_nodes_to_upgrade() {
-        let error = deferral(FeatureLevel(6), &[NodeId(2), NodeId(3)]);
+        let error = deferral(FeatureLevel(7), &[NodeId(2), NodeId(3)]);
 
         assert!(error.code.is_retryable());
         assert!(error.message.contains("nodes 2, 3 hold it back; upgrade or stop"), "{error:?}");

@@ -196,10 +196,6 @@ impl Coordinator for LocalCoordinator {
         !self.has_ended.load(Ordering::Relaxed) && self.grants.lock().has_acquired_all()
     }
 
-    fn may_drop_topics(&self) -> bool {
-        true
-    }
-
     async fn verify(
         &self,
         grant: &Grant,

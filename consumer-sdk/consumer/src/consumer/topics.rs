@@ -10,27 +10,24 @@ use tokio::sync::Notify;
 use super::subscription::Subscription;
 use crate::backoff::{Backoff, Pauses};
 use crate::coordinator::Coordinator;
-use crate::session::CoordinatorClient;
 use crate::session::machine::Act;
 use crate::source::{RecordSource, SourceError, TopicInfo};
 
 /// How long the coordinator may take to name the topics of the group.
 const CALL_MAX: Duration = Duration::from_secs(2);
 
-/// Waits until there is a topic to read, or the group can record a pattern that matches none.
+/// Lists the topics for the first join.
 pub(super) async fn first(
     subscription: &Subscription,
     source: &dyn RecordSource,
-    coordinator: &CoordinatorClient,
     interval: Duration,
 ) {
     let mut pauses = pauses(interval);
     loop {
         match list(source).await.map(|listed| subscription.add_matches(&listed)) {
-            Ok(()) if !subscription.names().is_empty() => return,
-            // Otherwise another process could see the first topic before this one, and start at its end.
-            Ok(()) if coordinator.supports_patterns(CALL_MAX).await.unwrap_or(false) => return,
-            Ok(()) => tracing::debug!("no topic matches the pattern yet"),
+            // A member joins even if nothing matches. Otherwise another process could see the first topic before this
+            // one, and start at its end.
+            Ok(()) => return,
             // Only a member of the group can report the error to the coordinator.
             Err(_) if !subscription.named().is_empty() => return,
             Err(error) => tracing::warn!(%error, "topics could not be listed, trying again"),
@@ -101,10 +98,8 @@ async fn follow_patterns(
     let before = subscription.names();
     let listed = list(source).await?;
 
-    if coordinator.may_drop_topics() {
-        inherit(subscription, coordinator).await;
-        drop_deleted(subscription, source, &listed).await;
-    }
+    inherit(subscription, coordinator).await;
+    drop_deleted(subscription, source, &listed).await;
     subscription.add_matches(&listed);
 
     let topics = subscription.names();

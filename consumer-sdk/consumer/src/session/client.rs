@@ -412,18 +412,6 @@ impl CoordinatorClient {
         })
     }
 
-    /// Whether a member may join without a topic.
-    pub(crate) async fn supports_patterns(&self, deadline: Duration) -> Result<bool, CallError> {
-        let status = self.call(Repeat::Safe, deadline, |channel| async {
-            let mut client = v1::cluster_client::ClusterClient::new(channel);
-            client
-                .status(v1::ClusterStatusRequest { local: false })
-                .await
-                .map(tonic::Response::into_inner)
-        });
-        Ok(status.await?.feature_level >= super::config::LEVEL_MIN)
-    }
-
     /// Whether an operator has paused the partition, or fenced its group.
     ///
     /// # Errors

@@ -54,9 +54,6 @@ pub struct SessionConfig {
     pub clock: Arc<dyn Clock>,
 }
 
-/// The feature level that a member needs. A new cluster of release 0.1.7 serves below it for a moment.
-pub(super) const LEVEL_MIN: u32 = 7;
-
 /// Settings that only a consumer gives its session. [`SessionConfig`] cannot gain fields.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Extensions {

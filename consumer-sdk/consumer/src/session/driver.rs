@@ -118,7 +118,6 @@ impl Prepared {
             contact: Arc::default(),
             continue_for: extensions.continue_for,
             withholding: extensions.withholding.clone(),
-            may_drop_topics: false.into(),
             was_restored: false.into(),
             rollout: tokio::sync::watch::Sender::default(),
         });
@@ -324,7 +323,6 @@ impl Driver {
             contact.set_connected(machine.is_connected());
             contact.set_displaced(machine.is_displaced());
             contact.permit(machine.may_continue(), machine.may_hand_over());
-            self.view.may_drop_topics.store(machine.may_drop_topics(), Ordering::Relaxed);
             self.view.was_restored.store(machine.was_restored(), Ordering::Relaxed);
             self.publish_rollout();
             for output in outputs {

@@ -46,7 +46,6 @@ pub(super) struct View {
     pub(super) contact: Arc<Contact>,
     pub(super) continue_for: Duration,
     pub(super) withholding: Withholding,
-    pub(super) may_drop_topics: AtomicBool,
     pub(super) was_restored: AtomicBool,
     pub(super) rollout: watch::Sender<Rollout>,
 }
@@ -123,11 +122,6 @@ impl SessionHandle {
     pub(crate) fn announce_stop(&self) -> bool {
         self.act(Act::Stopping);
         self.view.contact.may_hand_over()
-    }
-
-    /// Whether the coordinator accepts deleted topics and an empty subscription.
-    pub(crate) fn may_drop_topics(&self) -> bool {
-        self.view.may_drop_topics.load(Ordering::Relaxed)
     }
 
     /// Whether the cluster was restored since this process first joined it.

@@ -39,7 +39,6 @@ use self::grants::Grants;
 use self::reports::Reports;
 pub use self::reports::Status;
 use super::client::Refused;
-use super::config::LEVEL_MIN;
 use super::event::{EndCause, Failure, LostCause, Phase, Preparing, Progress, ReleaseReason};
 use super::secret::Secret;
 use super::wire;
@@ -358,10 +357,6 @@ pub enum LeaseChange {
 struct Agreed {
     may_continue: bool,
     may_hand_over: bool,
-    is_replaced_early: bool,
-    /// The feature level of the last join; 0: unknown.
-    joined_at_level: u32,
-    has_repeated_join: bool,
 }
 
 /// The member's half of the protocol.
@@ -394,8 +389,6 @@ pub struct Machine {
     rollout: Rollout,
     /// What the topics looked like last; goes with every `Join`.
     topics: Vec<TopicInfo>,
-    /// From the last response to a heartbeat; 0: unknown.
-    feature_level: u32,
 }
 
 impl Machine {
@@ -422,7 +415,6 @@ impl Machine {
             reports: Reports::default(),
             rollout: Rollout::default(),
             topics: Vec::new(),
-            feature_level: 0,
             settings,
         }
     }
@@ -493,12 +485,6 @@ impl Machine {
     #[must_use]
     pub fn is_displaced(&self) -> bool {
         self.was_refused && self.grants.is_empty()
-    }
-
-    /// Whether the coordinator accepts deleted topics and an empty subscription.
-    #[must_use]
-    pub const fn may_drop_topics(&self) -> bool {
-        self.feature_level >= LEVEL_MIN
     }
 
     /// Whether the cluster was restored since this machine first joined it.

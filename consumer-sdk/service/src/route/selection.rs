@@ -154,7 +154,7 @@ mod tests {
         assert_ne!(described(&[("op", "c"), ("type", "paid")]), sorted);
     }
 
-    /// Release 0.1.7 lists names and values as they were written.
+    /// A group may have stored a description of 0.1.7, with names and values as they were written.
     #[test]
     fn unsorted_description_has_the_same_conditions() {
         let text =

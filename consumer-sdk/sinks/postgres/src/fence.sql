@@ -33,7 +33,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- Version of these functions. A newer one takes every call that an older one takes.
+-- Version of these functions. A newer one takes every call of the previous release.
 CREATE OR REPLACE FUNCTION tenure_fence_version() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 7';
 
 -- Shuts out earlier owners, under the epoch that a coordinator gave; without one, under the next epoch. Answers the row:
@@ -254,43 +254,6 @@ BEGIN
         INSERT INTO tenure_fence_leader_epoch VALUES (resource_name, next, new_leader_epoch) ON CONFLICT DO NOTHING;
     ELSIF is_changed THEN
         UPDATE tenure_fence_leader_epoch SET next_offset = next, leader_epoch = new_leader_epoch WHERE ctid = place;
-    END IF;
-END $$;
-
--- First in the transaction of one message: as begin_many for one resource. It waits at most lock_ms for a lock, and limits the
--- transaction's pauses to idle_ms. A leader epoch that it stores holds for all offsets that this owner stores with it later.
-CREATE OR REPLACE FUNCTION tenure_fence_next(
-    resource_name text, given_epoch bigint, expected_sequence bigint, next bigint,
-    lock_ms int, idle_ms int, honors_read_only boolean, stores_leader_epoch boolean, leader_epoch int
-) RETURNS void LANGUAGE plpgsql
-SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_sort = off SET lock_timeout = 0 AS $$
-DECLARE
-    idle_of_session interval := current_setting('idle_in_transaction_session_timeout');
-    ignored text; -- An assignment is cheaper than PERFORM.
-BEGIN
-    IF honors_read_only AND current_setting('default_transaction_read_only')::boolean THEN
-        ignored := set_config('transaction_read_only', 'on', true);
-    END IF;
-    IF idle_of_session = '0' OR idle_of_session > idle_ms * interval '1 ms' THEN
-        ignored := set_config('idle_in_transaction_session_timeout', idle_ms::text, true);
-    END IF;
-
-    ignored := set_config('lock_timeout', lock_ms::text, true);
-    ignored := pg_advisory_xact_lock(hashtextextended('tenure_fence/' || resource_name, 0));
-    UPDATE tenure_fence f SET next_offset = next, sequence = f.sequence + 1
-    WHERE ctid = (
-        SELECT ctid FROM tenure_fence WHERE resource BETWEEN resource_name AND resource_name ORDER BY resource DESC LIMIT 1
-    ) AND epoch = given_epoch AND sequence = expected_sequence;
-    IF NOT FOUND OR next IS NULL THEN
-        PERFORM tenure_fence_begin(resource_name, given_epoch);
-        RAISE EXCEPTION 'the offset of % cannot move to %: expected sequence %', resource_name, next, expected_sequence
-            USING ERRCODE = 'TN003';
-    END IF;
-
-    -- For the guard.
-    ignored := set_config('tenure.resource', resource_name, true) || set_config('tenure.epoch', given_epoch::text, true);
-    IF stores_leader_epoch THEN
-        ignored := tenure_fence_set_leader(resource_name, -given_epoch, leader_epoch);
     END IF;
 END $$;
 

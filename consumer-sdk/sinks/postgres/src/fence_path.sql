@@ -13,22 +13,20 @@ BEGIN
         to_regprocedure('tenure_fence_guard()'),
         to_regprocedure('tenure_fence_begin_many(text[], bigint[], bigint[], bigint[], int[])'),
         to_regprocedure('tenure_fence_set_leader(text, bigint, int)'),
-        to_regprocedure('tenure_fence_protect()'),
-        to_regprocedure('tenure_fence_next(text, bigint, bigint, bigint, int, int, boolean, boolean, int)')
+        to_regprocedure('tenure_fence_protect()')
     ) AND (format('search_path=%s, pg_temp', home) = ANY (proconfig)) IS NOT TRUE AND pg_has_role(proowner, 'USAGE') LOOP
         EXECUTE format('ALTER ROUTINE %s SET search_path = %s, pg_temp', routine, home);
     END LOOP;
 END $$;
 
--- tenure_fence_start does the work of tenure_fence_next and tenure_fence_protect in one update, and stores no leader epoch. With
--- checks_defaults, it fails unless the session has its default role and search_path. A search_path of its own would hide the
--- caller's, so its text names the schema of the table.
--- tenure_fence_open is the same as a procedure. Members of 0.1.7 recognize version 6 by it, and version 4 by tenure_fence_next.
+-- tenure_fence_start comes first in the transaction of one message. It does the work of begin_many for one resource and that of
+-- protect in one update, and stores no leader epoch. It waits at most lock_ms for a lock, and limits the transaction's pauses to
+-- idle_ms. With checks_defaults, it fails unless the session has its default role and search_path. A search_path of its own would
+-- hide the caller's, so its text names the schema of the table.
 DO $$
 DECLARE
     fence pg_class := (SELECT c FROM pg_class c WHERE oid = to_regclass('tenure_fence'));
-    routine record;
-    name text;
+    name text := fence.relnamespace::regnamespace || '.' || quote_ident(fence.relname || '_start');
     body text := format($body$
 DECLARE
     ignored text; -- An assignment is cheaper than PERFORM.
@@ -66,18 +64,13 @@ BEGIN
 END $body$, fence.relnamespace::regnamespace || '.' || quote_ident(fence.relname));
 BEGIN
     IF pg_has_role(fence.relowner, 'USAGE') IS NOT TRUE THEN RETURN; END IF;
+    IF EXISTS (SELECT FROM pg_proc WHERE oid = to_regproc(name) AND prosrc = body) THEN RETURN; END IF;
 
-    FOR routine IN SELECT * FROM (VALUES ('FUNCTION', '_start', 'RETURNS void'), ('PROCEDURE', '_open', '')) AS r (kind, suffix, result) LOOP
-        name := fence.relnamespace::regnamespace || '.' || quote_ident(fence.relname || routine.suffix);
-        CONTINUE WHEN EXISTS (SELECT FROM pg_proc WHERE oid = to_regproc(name) AND prosrc = body);
-
-        EXECUTE format('CREATE OR REPLACE %s %s(
-            resource_name text, given_epoch bigint, expected_sequence bigint, next bigint,
-            lock_ms text, idle_ms text, honors_read_only boolean, checks_defaults boolean
-        ) %s LANGUAGE plpgsql
-        SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_sort = off SET lock_timeout = 0 AS %L',
-            routine.kind, name, routine.result, body);
-    END LOOP;
+    EXECUTE format('CREATE OR REPLACE FUNCTION %s(
+        resource_name text, given_epoch bigint, expected_sequence bigint, next bigint,
+        lock_ms text, idle_ms text, honors_read_only boolean, checks_defaults boolean
+    ) RETURNS void LANGUAGE plpgsql
+    SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_sort = off SET lock_timeout = 0 AS %L', name, body);
 END $$;
 
 -- Creating the trigger waits for running handlers, and delays all others meanwhile. The guard works without it.

@@ -7,7 +7,6 @@ use super::Decided;
 use super::operator::{Wish, acted, check_operator};
 use crate::command::{LetterChange, LetterPosition, OperatorContext};
 use crate::event::{Event, OperatorAction};
-use crate::level::Rule;
 use crate::rejection::Rejection;
 use crate::reply::Reply;
 use crate::state::State;
@@ -39,12 +38,6 @@ impl State {
 
         check_operator(operator)?;
         Ok(acted(operator, wish, self.group(id)?.epoch, Vec::new(), Vec::new()))
-    }
-
-    /// Whether the feature level allows a position in a topic of dead letters.
-    #[must_use]
-    pub fn keeps_letter_positions(&self) -> bool {
-        self.follows(Rule::LetterPositions)
     }
 
     pub(super) fn move_letter_position(

@@ -93,7 +93,7 @@ impl v1::letters_server::Letters for Services {
         let secret = secret("secret", &first.secret)?;
         // Such a member would reorder a large retry, and take an undo for a retry.
         if !first.keeps_order {
-            let problem = "is not set: upgrade the service to 0.1.7 or later";
+            let problem = "is not set: upgrade the service to 0.1.8 or later";
             return Err(Malformed::new("keeps_order", problem).into());
         }
 

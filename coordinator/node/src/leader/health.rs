@@ -229,7 +229,7 @@ impl Health {
         let Some(health) = self.groups.get(id) else { return };
         let Ok(group) = state.group(id) else { return };
         let evidence = &health.evidence;
-        let judge = Judge::new(evidence, group, state, now);
+        let judge = Judge::new(evidence, group, now);
 
         for (name, status) in statuses {
             if let Some(member) = evidence.members.get(name) {
@@ -260,7 +260,7 @@ impl Health {
             let evidence = &mut self.group(id).evidence;
             evidence.refresh(group, now);
 
-            let mut judge = Judge::new(evidence, group, state, now);
+            let mut judge = Judge::new(evidence, group, now);
             for (name, record) in group.members.iter().filter(|(_, one)| one.standing.is_some()) {
                 let mut findings = match state.has_opinions_off {
                     true => trials::withdraw(record),

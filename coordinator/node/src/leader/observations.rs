@@ -70,9 +70,6 @@ impl Observations {
         if now < self.due_at || self.pending.is_empty() {
             return Vec::new();
         }
-        if !state.stores_finished_records() {
-            self.pending.retain(|_, observation| omit_finished(observation));
-        }
         self.pending.retain(|grant, observation| state.is_changed_by(grant, *observation));
         self.due_at = now.after(BATCH_MS);
 
@@ -86,14 +83,6 @@ impl Observations {
 fn divergence(held: &Held) -> Option<Checkpoint> {
     let Fault::LogDiverged(divergence) = held.fault? else { return None };
     Some((held.partition, held.epoch, Observation::Diverged(divergence)))
-}
-
-/// Reduces an observation to what a node of the previous release can decode. Returns false if nothing remains.
-fn omit_finished(observation: &mut Observation) -> bool {
-    let Observation::LostWith { committed, .. } = *observation else { return true };
-    let Some(committed) = committed else { return false };
-    *observation = Observation::LostAt(committed);
-    true
 }
 
 const fn is_urgent(observation: Observation) -> bool {

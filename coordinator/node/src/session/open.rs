@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::command::{LeaveGroup, MemberRef, ReleasePartitions};
+use tenure_core::command::MemberRef;
 use tenure_core::{Command, Rejection, Reply, State};
 use tenure_model::limits::ERROR_TEXT_BYTES_MAX;
 use tenure_model::{ErrorCode, Tick};
@@ -40,14 +40,6 @@ impl Action {
         let mut command = *self.0;
         if let Command::ReportTopics(report) = &mut command {
             racks::omit_known(state, &report.group, &mut report.topics);
-        }
-
-        // A node of the previous release may still replicate this entry.
-        if let Command::ReleasePartitions(ReleasePartitions { partitions, .. })
-        | Command::LeaveGroup(LeaveGroup { partitions, .. }) = &mut command
-            && !state.stores_finished_records()
-        {
-            partitions.iter_mut().for_each(|release| release.finished = None);
         }
         command
     }

@@ -460,7 +460,7 @@ fn release_reason(field: &'static str, wire: i32) -> Result<ReleaseReason, Malfo
 /// Reads a secret.
 pub(crate) fn secret(field: &'static str, secret: &[u8]) -> Result<SecretHash, Malformed> {
     if secret.is_empty() {
-        let problem = "is missing: upgrade the client to 0.1.7 or later, or send the same 16 to 64 random bytes \
+        let problem = "is missing: upgrade the client to 0.1.8 or later, or send the same 16 to 64 random bytes \
                        with the join and every later call";
         return Err(Malformed::new(field, problem));
     }

@@ -1,4 +1,4 @@
-//! A node as its peers see one of release 0.1.6: it reports feature level 6, and stops at an entry of a higher level.
+//! A node as its peers see one of release 0.1.7: it reports feature level 7, and stops at an entry of a higher level.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use tenure_wait::until_some;
 
 use crate::common::{ELECTION_TIMEOUT_MS, steady};
 
-pub(super) const LEVEL: FeatureLevel = FeatureLevel(6);
+pub(super) const LEVEL: FeatureLevel = FeatureLevel(7);
 
 pub(super) type OldNode = RaftNode<OldMachine>;
 

@@ -10,7 +10,6 @@ use tenure_proto::v1;
 
 use super::grants::Named;
 use super::{Machine, Output, Settings};
-use crate::session::config::LEVEL_MIN;
 use crate::session::nodes::Nodes;
 use crate::session::wire;
 
@@ -250,28 +249,13 @@ impl Machine {
             return;
         }
         self.settings.topics = topics;
-        self.join_again(now, out);
-    }
 
-    /// Repeats, once, a join of which a new cluster ignored a part before it reached [`LEVEL_MIN`].
-    fn follow_level(&mut self, now: Tick, out: &mut Vec<Output>) {
-        let may_repeat = self.feature_level >= LEVEL_MIN && !self.agreed.has_repeated_join;
-        if may_repeat && self.was_join_cut_short() && !self.leaving {
-            self.agreed.has_repeated_join = true;
-            self.join_again(now, out);
+        if self.connection.is_open() {
+            out.push(Output::Disconnect);
+            self.addresses.leader.clone_from(&self.addresses.joined_at);
+            self.connection = Connection::Waiting { until: now };
+            self.acts.unsend();
         }
-    }
-
-    fn was_join_cut_short(&self) -> bool {
-        let Self { settings, agreed, .. } = self;
-        let has_declarations = settings.selection.is_some()
-            || settings.declared_types.is_some()
-            || !settings.drain.is_zero();
-
-        (has_declarations && agreed.joined_at_level < LEVEL_MIN)
-            || (!settings.continue_for.is_zero() && !agreed.may_continue)
-            || (settings.hands_over && !agreed.may_hand_over)
-            || (self.silence_max_ms() > 0 && !agreed.is_replaced_early)
     }
 
     /// The silence after which the member asks to be replaced; 0 if that would have no effect.
@@ -279,15 +263,6 @@ impl Machine {
         let Settings { silence_max, continue_for, lease, .. } = &self.settings;
         let has_effect = !continue_for.is_zero() && *silence_max < lease.ttl();
         u64::try_from(silence_max.as_millis()).ok().filter(|_| has_effect).unwrap_or(0)
-    }
-
-    fn join_again(&mut self, now: Tick, out: &mut Vec<Output>) {
-        if self.connection.is_open() {
-            out.push(Output::Disconnect);
-            self.addresses.leader.clone_from(&self.addresses.joined_at);
-            self.connection = Connection::Waiting { until: now };
-            self.acts.unsend();
-        }
     }
 
     pub(super) fn heartbeat(&mut self, now: Tick, out: &mut Vec<Output>) {
@@ -445,8 +420,6 @@ impl Machine {
         self.lengths = lengths;
         self.agreed.may_continue = joined.may_continue && !self.settings.continue_for.is_zero();
         self.agreed.may_hand_over = joined.may_hand_over && self.settings.hands_over;
-        self.agreed.is_replaced_early = joined.silence_max_ms > 0;
-        self.agreed.joined_at_level = joined.feature_level;
         self.addresses.redirects = 0;
         self.addresses.nodes.heard();
         if !joined.node_address.is_empty() {
@@ -520,8 +493,6 @@ impl Machine {
         self.rollout.follow_verdict(answer.is_failing, answer.rollout_halt);
         self.rollout.sampled_epoch = answer.sampled_epoch;
         self.follow_types(answer.event_types, now);
-        self.feature_level = answer.feature_level;
-        self.follow_level(now, out);
         Ok(())
     }
 }

@@ -176,8 +176,6 @@ fn select_with_lock_timeout(expressions: &str, limit: Duration) -> String {
 
 /// The keys of the topic's and the group's lock. The topic's comes first, so that no parallel transaction starts while a
 /// serial one waits for the group's.
-///
-/// They differ from those of 0.1.7, whose members cancel the statements of other holders.
 fn serial_keys(grant: &Grant) -> [String; 2] {
     let name = |topic| quoted(&format!("tenure_shared/{}/{topic}", grant.group));
     [grant.topic.as_str(), ""].map(|topic| format!("hashtextextended({}, 0)", name(topic)))

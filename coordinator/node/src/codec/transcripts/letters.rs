@@ -57,7 +57,7 @@ pub(super) fn positions(level: FeatureLevel) -> String {
         });
     }
 
-    let expected = play.state.keeps_letter_positions().then(|| at(7));
+    let expected = (level >= FeatureLevel(8)).then(|| at(7));
     assert_eq!(play.state.group(&join.group).unwrap().letter_position, expected);
     play.text
 }

@@ -125,9 +125,6 @@ fn check_group(state: &State, id: &GroupId, change: Option<LetterChange>) -> Res
         && group.intents.keys().any(is_pause)
     {
         "letters in a topic are not retried while any partition is paused: resume it".to_owned()
-    } else if change.is_some() && !is_in_sink && !state.keeps_letter_positions() {
-        "a change of letters in a topic needs feature level 8: finish the upgrade of the cluster"
-            .to_owned()
     } else {
         return Ok(());
     };
@@ -152,7 +149,7 @@ fn check_home(state: &State, group: &GroupId) -> Result<(), CallError> {
 
 fn no_member(group: &GroupId) -> CallError {
     unsupported(&format!(
-        "no member of {group} serves dead letters: check that its service runs and is of 0.1.7 or later"
+        "no member of {group} serves dead letters: check that its service runs and is of 0.1.8 or later"
     ))
 }
 

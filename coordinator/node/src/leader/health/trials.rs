@@ -13,7 +13,6 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use tenure_core::State;
 use tenure_core::opinion::{Finding, Outcome, Trial};
 use tenure_core::state::{Group, Member};
 use tenure_model::{ClusterTime, MemberId, Partition};
@@ -39,7 +38,6 @@ pub(super) struct Judge<'a> {
     evidence: &'a Evidence,
     group: &'a Group,
     now: ClusterTime,
-    tries_rejections: bool,
     /// The members that can give a second opinion, oldest first.
     witnesses: Vec<(&'a MemberId, &'a MemberEvidence)>,
     /// The partitions that the findings so far send to each of them.
@@ -47,17 +45,11 @@ pub(super) struct Judge<'a> {
 }
 
 impl<'a> Judge<'a> {
-    pub(super) fn new(
-        evidence: &'a Evidence,
-        group: &'a Group,
-        state: &State,
-        now: ClusterTime,
-    ) -> Self {
+    pub(super) fn new(evidence: &'a Evidence, group: &'a Group, now: ClusterTime) -> Self {
         let is_needed = (evidence.members.values())
             .any(|member| !member.failures.is_empty() || member.pace.slow_since.is_some());
         let witnesses = if is_needed { witnesses(evidence, group) } else { Vec::new() };
-        let tries_rejections = state.tries_rejections();
-        Self { evidence, group, now, tries_rejections, witnesses, gains: BTreeMap::new() }
+        Self { evidence, group, now, witnesses, gains: BTreeMap::new() }
     }
 
     /// The findings that are due for one member.
@@ -199,7 +191,7 @@ impl<'a> Judge<'a> {
             }
 
             let record = Some(failure.record?);
-            let is_rejection = failure.is_rejection && self.tries_rejections;
+            let is_rejection = failure.is_rejection;
             trials.push(Trial { partition, record, witness: witness.clone(), is_rejection });
         }
 

@@ -176,35 +176,32 @@ fn checkpoint_survives_a_lost_proposal_and_is_returned_by_verify() {
 }
 
 #[test]
-fn lost_owner_leaves_its_offset_at_any_level_and_its_finished_records_from_level_8() {
-    for (level, finished_count) in [(7, 0), (8, 4)] {
-        let mut rig = Rig::of(&Shape { continues: true, ..SHAPE });
-        rig.state.level = tenure_model::FeatureLevel(level);
-        let session = rig.join("ann");
+fn lost_owner_leaves_its_offset_and_its_finished_records() {
+    let mut rig = Rig::of(&Shape { continues: true, ..SHAPE });
+    let session = rig.join("ann");
 
-        let [offset, end] = [3, 9].map(|offset| NextOffset::new(offset).unwrap());
-        rig.apply(&Command::AcknowledgeAcquired(AcknowledgeAcquired {
-            group: group(),
-            member: member("ann").member,
-            partition: partition(),
-            epoch: Epoch::FIRST,
-            home_initialised: true,
-            resume: Some(offset),
-        }));
+    let [offset, end] = [3, 9].map(|offset| NextOffset::new(offset).unwrap());
+    rig.apply(&Command::AcknowledgeAcquired(AcknowledgeAcquired {
+        group: group(),
+        member: member("ann").member,
+        partition: partition(),
+        epoch: Epoch::FIRST,
+        home_initialised: true,
+        resume: Some(offset),
+    }));
 
-        let window = Some(Box::new(Window {
-            finished: Finished { offset, count: 4, end, is_retried: false },
-            unfinished_count: 2,
-            is_full: false,
-            only_waits: false,
-            blocked: None,
-        }));
-        let held = Held { committed: Some(offset), window, ..running(partition(), Epoch::FIRST) };
-        rig.beat(session, 1, Report::List(vec![held]), false);
-        rig.pass_to(60_000);
+    let window = Some(Box::new(Window {
+        finished: Finished { offset, count: 4, end, is_retried: false },
+        unfinished_count: 2,
+        is_full: false,
+        only_waits: false,
+        blocked: None,
+    }));
+    let held = Held { committed: Some(offset), window, ..running(partition(), Epoch::FIRST) };
+    rig.beat(session, 1, Report::List(vec![held]), false);
+    rig.pass_to(60_000);
 
-        let found = rig.state.partition(&group(), partition()).unwrap();
-        assert_eq!(found.home_offset.map(|home| home.next_offset), Some(offset), "{level}");
-        assert_eq!(found.finished_count(3), finished_count, "{level}");
-    }
+    let found = rig.state.partition(&group(), partition()).unwrap();
+    assert_eq!(found.home_offset.map(|home| home.next_offset), Some(offset));
+    assert_eq!(found.finished_count(3), 4);
 }

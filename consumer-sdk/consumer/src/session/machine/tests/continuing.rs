@@ -41,26 +41,6 @@ fn late_revocation_extends_nothing() {
 }
 
 #[test]
-fn ignored_request_is_repeated_once_when_the_level_rises() {
-    let mut machine = Machine::new(continuing());
-    for (round, start_ms) in [(0, 0), (1, 2_000)] {
-        let Input::Received(mut reply) = joined(7, parse_assignment(&["v5"])) else { panic!() };
-        if let Some(Down::Joined(joined)) = &mut reply.down {
-            joined.may_continue = false;
-        }
-        for input in [Input::Tick, Input::Connected, Input::Received(reply)] {
-            machine.handle(input, at_ms(start_ms));
-        }
-        assert!(machine.is_connected() && !machine.may_continue());
-
-        let answer = v1::HeartbeatAnswer { feature_level: 7, ..v1::HeartbeatAnswer::default() };
-        let outputs = machine.handle(down(Down::HeartbeatAnswer(answer)), at_ms(start_ms + 1_000));
-        assert_eq!(outputs.contains(&Output::Disconnect), round == 0);
-        machine.handle(Input::Connected, at_ms(start_ms + 1_900));
-    }
-}
-
-#[test]
 fn shutdown_is_announced_after_a_heartbeat_and_only_if_agreed() {
     let script = "0 tick\n0 connected\n1 joined 7 v5\n2 stopping";
     let lines = run_as(continuing(), script);
@@ -95,24 +75,15 @@ fn rejoin_names_the_last_membership_that_the_coordinator_knew() {
 }
 
 #[test]
-fn early_replacement_is_requested_again_at_level_7_and_sets_the_pace() {
+fn early_replacement_sets_the_pace_of_heartbeats() {
     let mut machine =
         Machine::new(Settings { silence_max: Duration::from_millis(2_400), ..continuing() });
     assert_eq!(connect(&mut machine, 0).silence_max_ms, 2_400);
-    machine.handle(joined(7, parse_assignment(&["v5"])), at_ms(0));
-    assert_eq!(machine.next_wake(), Some(at_ms(INTERVAL_MS)));
 
-    for feature_level in [0, 7] {
-        let answer = v1::HeartbeatAnswer { feature_level, ..v1::HeartbeatAnswer::default() };
-        let outputs = machine.handle(down(Down::HeartbeatAnswer(answer)), at_ms(10));
-        assert_eq!(outputs.contains(&Output::Disconnect), feature_level == 7);
-    }
-
-    connect(&mut machine, 10);
     let Input::Received(mut reply) = joined(7, parse_assignment(&["v5"])) else { panic!() };
     if let Some(Down::Joined(joined)) = &mut reply.down {
         joined.silence_max_ms = 2_400;
     }
-    machine.handle(Input::Received(reply), at_ms(10));
-    assert_eq!(machine.next_wake(), Some(at_ms(410)));
+    machine.handle(Input::Received(reply), at_ms(0));
+    assert_eq!(machine.next_wake(), Some(at_ms(400)));
 }

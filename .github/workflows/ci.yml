@@ -23,10 +23,14 @@ jobs:
         include:
           - job: ci
             command: .ci/run
-          - job: extended
-            command: tests/run --extended
+          - job: extended-1
+            command: tests/run --extended --shard 1/3
+          - job: extended-2
+            command: tests/run --extended --shard 2/3
+          - job: extended-3
+            command: tests/run --extended --shard 3/3
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 60
     # Debian 12 has the tested server versions, and .ci/run installs them only when it runs as root.
     container:
       image: rust:1.95-bookworm
@@ -34,6 +38,7 @@ jobs:
       options: --init --shm-size=1g
     env:
       XDG_CACHE_HOME: /cache
+      CARGO_TARGET_DIR: /cache/tenure/target
     steps:
       - uses: actions/checkout@v5
         with:
@@ -59,7 +64,7 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
 
       - name: Install grpcurl
-        if: matrix.job == 'extended'
+        if: matrix.job != 'ci'
         run: GOBIN=/usr/local/bin go install github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.3
 
       # Compiled dependencies, downloads and the programs of the last release.
@@ -68,7 +73,7 @@ jobs:
           path: |
             /cache/tenure
             /usr/local/cargo/registry
-          key: ${{ matrix.job }}-${{ hashFiles('Cargo.*', '**/pom.xml', 'tests/python/requirements.txt', 'tests/compat/release.rs', 'tests/compat/*/*.rs', 'tests/scripts/get-part', '.github/workflows/ci.yml') }}
+          key: ${{ matrix.job }}-${{ hashFiles('Cargo.*', '**/pom.xml', 'tests/python/requirements.txt', 'tests/compat/release.rs', 'tests/compat/service.rs', 'tests/compat/shop.rs', 'tests/compat/*/*.rs', 'tests/scripts/get-part', '.github/workflows/ci.yml') }}
 
       - name: Run the checks and tests
         run: ${{ matrix.command }}
@@ -77,5 +82,5 @@ jobs:
       - name: Keep the workspace's own build out of the cache
         working-directory: /cache/tenure/target
         run: |
-          rm -rf jvm debug/examples debug/.fingerprint/tenure-* debug/deps/*tenure*
-          find debug -maxdepth 2 -type f -executable ! -name '*.so' -delete
+          rm -rf jvm try/examples try/.fingerprint/tenure-* try/deps/*tenure*
+          find try -maxdepth 2 -type f -executable ! -name '*.so' -delete

@@ -45,7 +45,7 @@ fn recorded_markers_are_skipped_with_and_without_parallel_keys() {
             shop.store.load(&dump);
             assert_eq!(shop.store.column(MARKERS), ["2"], "{release:?}");
             shop.store.load(UNBLOCK);
-            adopt_topic_id(&shop.store, &kafka);
+            adopt_topic_id(&shop.store, &kafka, &["tenure_fence_done"]);
 
             run_current(&shop, has_parallel_keys, OFFSET, "6");
 

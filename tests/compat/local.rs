@@ -26,7 +26,7 @@ fn local_service_and_then_a_cluster_resume_at_the_recorded_offset() {
             let Some(store) = Store::empty(driver) else { continue };
             let name = format!("local/{driver}.sql");
             store.load(&release.recorded(&name, || record(release, driver, &kafka)));
-            adopt_topic_id(&store, &kafka);
+            adopt_topic_id(&store, &kafka, &[]);
             stores.push((driver, store));
         }
     }
@@ -70,7 +70,7 @@ fn finishes_with(service: Process, store: &Store, amounts: &[&str]) {
 }
 
 /// Each broker gives the topic another ID, to which the recorded offset would not apply.
-pub(crate) fn adopt_topic_id(store: &Store, kafka: &Kafka) {
+pub(crate) fn adopt_topic_id(store: &Store, kafka: &Kafka, further_tables: &[&str]) {
     let resources = store.column("SELECT resource FROM tenure_fence WHERE resource LIKE 'shop/%'");
     let recorded = resources[0].split('/').nth(1).unwrap();
 
@@ -81,7 +81,7 @@ pub(crate) fn adopt_topic_id(store: &Store, kafka: &Kafka) {
         found.unwrap()[0].topic_id
     });
 
-    for table in ["tenure_fence", "tenure_fence_leader_epoch"] {
+    for table in ["tenure_fence", "tenure_fence_leader_epoch"].iter().chain(further_tables) {
         store.load(&format!(
             "UPDATE {table} SET resource = replace(resource, '{recorded}', '{current}');"
         ));

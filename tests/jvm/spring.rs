@@ -15,7 +15,8 @@ use tenure_harness::servers::require;
 use self::billing::EXAMPLE;
 use super::jdbc_url;
 
-fn run_junit(module: &str) {
+/// Runs these classes of the module, or all of them.
+fn run_junit(module: &str, classes: &[&str]) {
     let Some(module) = require(Module::built(module)) else { return };
     let Some(db) = Database::postgres("") else { return };
     db.sql("CREATE TABLE bills (cents bigint)");
@@ -24,19 +25,31 @@ fn run_junit(module: &str) {
 
     let mut variables = Vec::from_iter(variables.iter().map(|(name, value)| (*name, &**value)));
     variables.push(("TENURE_BIN", program.to_str().unwrap()));
-    module.junit(&variables);
+    if classes.is_empty() {
+        return module.junit(&variables);
+    }
+
+    let selection = classes.iter().map(|class| format!("--select-class=tenure.spring.{class}"));
+    let selection = Vec::from_iter(selection);
+    module.junit_with(&Vec::from_iter(selection.iter().map(String::as_str)), &variables);
+}
+
+/// The part of the next test that the first job of CI runs.
+#[test]
+fn listener_loses_no_record_and_equals_a_plain_loop() {
+    run_junit("tenure-spring-boot-starter", &["ListenerMeaningTest", "PlainLoopTest"]);
 }
 
 /// One JVM also runs the cases of the suite `plain-loop`, because Spring and Hibernate start slowly.
 #[test]
 fn starter_passes_its_tests_and_equals_a_plain_loop() {
-    run_junit("tenure-spring-boot-starter");
+    run_junit("tenure-spring-boot-starter", &[]);
 }
 
 #[test]
 #[ignore = "full tier"]
 fn starter_passes_its_tests_and_equals_a_plain_loop_with_spring_boot_4() {
-    run_junit("tenure-spring-boot4-tests");
+    run_junit("tenure-spring-boot4-tests", &[]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The structure and the scripts of the source tree.
 
+mod changes;
 mod default_members;
 mod dependencies;
 mod features;

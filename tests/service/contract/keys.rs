@@ -41,7 +41,7 @@ drivers! {
     sqlx08(Rust, Postgres): [faults], full [pooled_faults, programs, pooled_programs];
     sqlx09(Rust, Postgres): [], full [faults, pooled_faults, programs, pooled_programs];
 
-    psycopg(Python, Postgres): [pooled_faults, programs], full [faults, pooled_programs, failover, successors];
+    psycopg(Python, Postgres): [faults, pooled_faults, programs], full [pooled_programs, failover, successors];
     psycopg_async(Python, Postgres): [], full [faults, pooled_faults, programs, pooled_programs];
     psycopg_pool(Python, Postgres): [], full [faults, pooled_faults, programs, pooled_programs];
     psycopg_queued(Python, Postgres): [], full [faults, pooled_faults, programs, pooled_programs];
@@ -59,7 +59,7 @@ drivers! {
     django(Python, Postgres): [faults], full [pooled_faults, programs, pooled_programs];
     django_pool(Python, Postgres): [], full [faults, pooled_faults, programs, pooled_programs];
 
-    jdbc(Java, Postgres): [pooled_faults, programs], full [faults, pooled_programs, failover, successors];
+    jdbc(Java, Postgres): [faults, pooled_faults, programs], full [pooled_programs, failover, successors];
     spring_jdbc(Java, Postgres): [], full [faults, pooled_faults, programs, pooled_programs];
     spring_jpa(Java, Postgres): [], full [faults, pooled_faults, programs, pooled_programs];
     spring_kafka_listener(Java, Postgres): [faults], full [pooled_faults, programs, pooled_programs, successors];

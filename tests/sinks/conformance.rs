@@ -8,6 +8,7 @@
 
 mod external;
 mod failures;
+mod functions;
 mod guide;
 mod kit;
 mod known_bad;

@@ -79,6 +79,36 @@ fn late_claim_repeats_a_record_without_the_fence() {
     assert_eq!(values, "1 2 2 3");
 }
 
+/// The relay has not seen the takeover, because a claim directly follows each send.
+#[test]
+fn late_claim_that_begins_after_a_takeover_is_refused() {
+    let Some(pipeline) = bills_pipeline(1) else { return };
+    let (output, (proxy, url)) = (Output::new(pipeline.kafka, 1, &[]), pipeline.db.proxy());
+    pipeline.produce(0, &["0"]);
+    let _running = start(forwarding(&pipeline, &output, &[("DATABASE_URL", &url)]));
+    output.has(&pipeline, "0");
+
+    // The number of a batch begins with the epoch of its relay.
+    pipeline.db.sql(&format!(
+        "CREATE TABLE claims (is_stale boolean);
+        CREATE FUNCTION note_claim() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            INSERT INTO claims VALUES (NEW.batch >> 32 <> ({EPOCH}));
+            RETURN NULL;
+        END $$;
+        CREATE TRIGGER note_claim AFTER UPDATE OF batch ON tenure_outbox FOR EACH ROW EXECUTE FUNCTION note_claim()"
+    ));
+    proxy.hold_answers_after(b"WITH first AS");
+    pipeline.db.sql(&publish_sql(&pipeline, &output, "key", "1"));
+    assert!(proxy.answer_kept(TIMEOUT));
+
+    pipeline.db.sql("SELECT tenure_fence_take(resource, 'released') FROM tenure_fence WHERE resource LIKE 'outbox/%'");
+    pipeline.db.sql(&publish_sql(&pipeline, &output, "key", "2"));
+    proxy.release();
+
+    output.has(&pipeline, "0 1 2");
+    assert_eq!(pipeline.db.sql("SELECT DISTINCT is_stale FROM claims"), "f");
+}
+
 #[test]
 fn relay_that_dies_after_any_step_neither_repeats_nor_loses_a_record() {
     let Some(pipeline) = bills_pipeline(1) else { return };

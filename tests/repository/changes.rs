@@ -7,13 +7,13 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-/// A repository with the test scripts, and a suite that reads a page.
+/// A repository with the test scripts, and a suite that reads a page and a recording.
 struct Checkout(TempDir);
 
 impl Checkout {
     fn new() -> Self {
         let checkout = Self(tempfile::tempdir().unwrap());
-        checkout.write("tests/coordinator/page.rs", r#"read("operate/security.md")"#);
+        checkout.write("tests/coordinator/page.rs", r#"read("security.md", "fences/old.txt")"#);
         checkout.write("consumer-sdk/jvm/Old.java", "");
         let mut copy = Command::new("cp");
         copy.args(["-R", "../run", "../scripts"]).arg(checkout.0.path().join("tests"));
@@ -70,8 +70,13 @@ fn suites_for(path: &str) -> String {
 
 #[test]
 fn path_selects_the_suites_of_its_rule_its_directory_and_its_readers() {
-    assert_eq!(suites_for("consumer-sdk/python/tenure/a.py"), "compat python repository service");
-    assert_eq!(suites_for("tests/sinks/new file é.rs"), "repository sinks");
+    assert_eq!(
+        suites_for("consumer-sdk/python/tenure/a.py"),
+        "compat docs python repository service"
+    );
+    assert_eq!(suites_for("tests/sinks/\"new\" file é.rs"), "docs repository sinks");
+    assert_eq!(suites_for("tests/sinks/new.py"), "docs python repository sinks");
+    assert_eq!(suites_for("tests/sinks/fences/old.txt"), "coordinator docs repository sinks");
     assert_eq!(suites_for("docs/operate/nodes.md"), "docs repository");
     assert_eq!(suites_for("docs/operate/security.md"), "coordinator docs repository");
 }
@@ -102,6 +107,7 @@ fn changes_of_the_branch_count_whether_committed_or_not_and_those_of_its_base_do
         [
             "compat because of consumer-sdk/jvm/Old.java",
             "coordinator because of tests/coordinator/New.java and 1 more",
+            "docs because of consumer-sdk/jvm/Old.java and 2 more",
             "jvm because of consumer-sdk/jvm/Old.java",
             "repository because of consumer-sdk/jvm/Old.java and 2 more",
             "service because of consumer-sdk/jvm/Old.java",

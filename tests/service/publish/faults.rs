@@ -83,7 +83,8 @@ fn late_claim_repeats_a_record_without_the_fence() {
 #[test]
 fn late_claim_that_begins_after_a_takeover_is_refused() {
     let Some(pipeline) = bills_pipeline(1) else { return };
-    let (output, (proxy, url)) = (Output::new(pipeline.kafka, 1, &[]), pipeline.db.proxy());
+    let output = Output::new(pipeline.kafka, 1, &[]);
+    let (proxy, url) = pipeline.db.proxy();
     pipeline.produce(0, &["0"]);
     let _running = start(forwarding(&pipeline, &output, &[("DATABASE_URL", &url)]));
     output.has(&pipeline, "0");

@@ -148,14 +148,10 @@ fn hand_over<X: Transaction>(fallback: Fallback) {
 
 #[test]
 fn added_type_waits_under_a_pin_and_then_moves_to_the_new_release_in_order() {
-    std::thread::scope(|scope| {
-        scope.spawn(|| hand_over::<NoTx>(Fallback::Absent));
-        for fallback in
-            [Fallback::Absent, Fallback::Skips, Fallback::Rejects, Fallback::SkipsInStep]
-        {
-            scope.spawn(move || hand_over::<Tx>(fallback));
-        }
-    });
+    hand_over::<NoTx>(Fallback::Absent);
+    for fallback in [Fallback::Absent, Fallback::Skips, Fallback::Rejects, Fallback::SkipsInStep] {
+        hand_over::<Tx>(fallback);
+    }
 }
 
 #[test]

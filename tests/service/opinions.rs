@@ -121,28 +121,21 @@ fn trial_has_one_attempt_and_never_skips_rejects_or_defers() {
         ("refund", "", "would ignore offset 0"),
     ];
 
-    std::thread::scope(|scope| {
-        for (kind, old, finding) in cases {
-            scope.spawn(move || {
-                let Some(rollout) = Rollout::start(2) else { return };
-                rollout.send(0, kind, 1, old);
-                rollout.send(0, "order", 2, "");
+    for (kind, old, finding) in cases {
+        let Some(rollout) = Rollout::start(2) else { return };
+        rollout.send(0, kind, 1, old);
+        rollout.send(0, "order", 2, "");
 
-                rollout.history_shows(finding);
-                if old == "reject" {
-                    rollout.pipeline.why_shows("the new release is the likely cause");
-                    rollout.pipeline.why_shows("--accept-release");
-                }
-
-                assert_eq!(rollout.pipeline.db.sql(BILLS), "");
-                rollout.fix_stores("1 2");
-                assert_eq!(
-                    rollout.release.calls.load(Ordering::SeqCst),
-                    usize::from(kind == "order")
-                );
-            });
+        rollout.history_shows(finding);
+        if old == "reject" {
+            rollout.pipeline.why_shows("the new release is the likely cause");
+            rollout.pipeline.why_shows("--accept-release");
         }
-    });
+
+        assert_eq!(rollout.pipeline.db.sql(BILLS), "");
+        rollout.fix_stores("1 2");
+        assert_eq!(rollout.release.calls.load(Ordering::SeqCst), usize::from(kind == "order"));
+    }
 }
 
 #[test]

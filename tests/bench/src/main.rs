@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use clap::Parser;
 use tenure_bench::{self as bench, Language, Options, Peer, Program, SCENARIOS, Scenario};
-use tikv_jemallocator::Jemalloc;
 
 /// That of `tenure`: what is measured in this process is what a node would do.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
-static ALLOCATOR: Jemalloc = Jemalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Measures one scenario on real parts.
 #[derive(Debug, Parser)]

@@ -132,7 +132,8 @@ fn call_all_functions(db: &Database, schema: &str, fence: &str) {
             SELECT {f}_begin('a', {epoch}); INSERT INTO tenant.guarded VALUES (1); SELECT {f}_end({epoch});
             SELECT {f}_write('a', {epoch}, {epoch});
             SELECT {f}_begin_many('{{b}}', '{{{epoch}}}', ARRAY[{epoch} - 1], '{{7}}', '{{0}}');
-            SELECT {f}_take('c', 'ann'), {f}_next('c', {epoch}, {epoch} - 1, 7, 1000, 60000, true, true, 0);
+            SELECT {f}_take('c', 'ann'), {f}_start('c', {epoch}, {epoch} - 1, 7, '1000', '60000', true, false);
+            SET CONSTRAINTS ALL IMMEDIATE; CLOSE tenure_transaction;
             SELECT {publish}('billing', 'invoices', 'key', '1'), {publish}_json('billing', 'invoices', 'key', '2'),
                 {publish}_json_text('billing', 'invoices', 'key', '3')"
         ));

@@ -11,7 +11,8 @@ use tenure_harness::servers::Kafka;
 use tenure_harness::wait::TIMEOUT;
 
 pub(crate) const PARTITIONS: u16 = 8;
-const RECORD_INTERVAL: Duration = Duration::from_millis(10);
+/// Unoptimized services on a busy machine must keep up with this rate.
+const RECORD_INTERVAL: Duration = Duration::from_millis(40);
 
 /// Produces 1, 2, 3 and so on, to one partition after the other.
 pub(crate) struct Feed {

@@ -23,6 +23,17 @@ fn migrated_postgres_passes_and_keeps_no_trace_of_the_trial() {
 }
 
 #[test]
+fn trigger_of_parallel_keys_is_not_reported_as_foreign() {
+    let Some(server) = require(Postgres::shared()) else { return };
+    let database = migrated(server);
+    server.sql(&database, &tenure_sink_postgres::sql::parallel_keys("tenure_fence"));
+
+    let (code, report) = check(&server.url_of(&database, server.port()));
+
+    assert_eq!((code, verdict(&report, "triggers")), (0, None));
+}
+
+#[test]
 fn each_fault_of_a_postgres_is_found_at_the_check_that_is_named_after_it() {
     let Some(server) = require(Postgres::shared()) else { return };
     for (fault, name, expected) in [

@@ -18,7 +18,8 @@ const TABLE: &str = "\
 SELECT c.relkind::text, c.relpersistence::text, c.relrowsecurity,
        has_table_privilege(c.oid, 'SELECT') AND has_table_privilege(c.oid, 'INSERT')
            AND has_table_privilege(c.oid, 'UPDATE'),
-       (SELECT count(*) FROM pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgname <> 'tenure_commit_guard'),
+       (SELECT count(*) FROM pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal
+           AND t.tgname NOT IN ('tenure_commit_guard', 'tenure_refuse')),
        EXISTS (SELECT 1 FROM pg_index i
                JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[0]
                WHERE i.indrelid = c.oid AND i.indisunique AND i.indpred IS NULL
